@@ -187,10 +187,12 @@ await test('a job is found by its ID, and a wrong ID is told', async () => {
   await tab.press('Enter')
   await tab.until('document.querySelector("#detail pre") !== null')
   assert.match(await text(tab, '#detail .id'), new RegExp(jobId.replace(/[+/]/g, '.')))
-  await tab.press('Escape')
   await tab.value('location.hash = "#job=D-nothing"')
   await tab.until('document.querySelector("#detail [role=alert]") !== null')
   assert.match(await text(tab, '#detail [role=alert]'), /not the ID of a job/)
+  // Half of all IDs have a `+` or a `/`, which an address has in this form.
+  await tab.value(`location.hash = "#job=%44${encodeURIComponent(jobId.slice(1))}"`)
+  await tab.until('document.querySelector("#detail pre") !== null')
 })
 
 await test('bytes that are no text are shown as bytes, and lead to their queue', async () => {

@@ -105,10 +105,10 @@ function drawQueue(queue, nodes, lines, now) {
 
 // ---- One job ---------------------------------------------------------------------------------------------------------
 
-export async function open(id) {
+export async function open(codedId) {
   el('detail-title').textContent = 'Job';
   try {
-    const { now, job, nodes } = await ask(`api/job?id=${encodeURIComponent(id)}`);
+    const { now, job, nodes } = await ask(`api/job?id=${codedId}`);
     el('detail-title').textContent = `Job in ${job.queue === null ? 'a queue that is not known any more' : shown(job.queue)}`;
     const state = letterOf(job) === undefined ? job.state : 'dead';
     const again = () => { el('detail').close(); lookAgain(); };
