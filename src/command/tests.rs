@@ -190,7 +190,7 @@ fn only_few_commands_run_without_password_or_while_loading() {
         "ping addjob loadjob move cron addjobs qbind qunbind replay"
     );
     assert_eq!(names(|spec| spec.flags.has(Flags::BLOCKING)), "addjob getjob waitjob cron addjobs qread");
-    assert_eq!(names(|spec| spec.flags.has(Flags::NO_MULTI)), "auth shutdown monitor waitjob cron");
+    assert_eq!(names(|spec| spec.flags.has(Flags::NO_MULTI)), "auth shutdown monitor waitjob cron qread");
     assert_eq!(names(|spec| spec.flags.has(Flags::AT_ONCE)), "reset quit multi exec discard watch");
     let handshake = with_args(&["HELLO", "3"], |args| resolve(&CommandTable::new(), &args)).expect("exists");
     assert!(handshake.is_allowed_without_auth() && handshake.is_allowed_while_loading());

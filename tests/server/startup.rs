@@ -42,7 +42,7 @@ fn bad_options_are_refused_with_their_place_and_a_remedy() {
         (&["--port", "55536"], &["port must be a whole number from 0 to 55535"]),
         (
             &["--port", "0"],
-            &["Configured to not listen anywhere", "set unixsocket, or a port from 1 to 55535"],
+            &["Configured to not listen anywhere", "set unixsocket, tls-port, or a port from 1 to 55535"],
         ),
         (&["--port", "7711", "--hz", "5", "--maxmemory", "5tb"], &["at option 3", "maxmemory must be"]),
         (&["--maxclients", "0"], &["maxclients must be a whole number from 1"]),
