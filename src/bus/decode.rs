@@ -60,10 +60,8 @@ impl<'a> Iterator for Messages<'a> {
     type Item = Result<Message<'a>, BusError>;
 
     fn next(&mut self) -> Option<Result<Message<'a>, BusError>> {
-        match self.single.take() {
-            Some(message) => Some(Ok(message)),
-            None => self.batch.next(),
-        }
+        // Taking moves a whole message, also if there is none.
+        if self.single.is_some() { self.single.take().map(Ok) } else { self.batch.next() }
     }
 }
 

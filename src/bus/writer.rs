@@ -85,6 +85,22 @@ impl FrameWriter {
     /// `now` is the time of sending, for what is told as time left. Jobs of a YOURJOBS that are too many or too long
     /// for one message go in several; there must be one.
     pub fn push(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
+        // Most messages are of these two kinds, which every peer knows, and follow others of their turn.
+        if self.batch.is_some() && matches!(message, Message::Notice { .. } | Message::ReplJob { .. }) {
+            return self.push_to_batch(message, now);
+        }
+        self.push_any(header, message, now)
+    }
+
+    #[inline(always)]
+    fn push_to_batch(&mut self, message: &Message<'_>, now: UnixMillis) -> bool {
+        batch::encode(message, self.peer.unwrap_or_default(), now, &mut self.buffer);
+        self.close_long_batch();
+        true
+    }
+
+    #[inline(never)]
+    fn push_any(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         match message {
             Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {
                 self.close_batch();
@@ -104,9 +120,7 @@ impl FrameWriter {
             _ if message.needs().is_some_and(|feature| !self.peer_has(feature)) => false,
             _ if self.batch.is_some() || self.speaks(header, Features::BATCH) => {
                 self.open_batch(header);
-                batch::encode(message, self.peer.unwrap_or_default(), now, &mut self.buffer);
-                self.close_long_batch();
-                true
+                self.push_to_batch(message, now)
             }
             _ => self.push_frame(header, message, now),
         }

@@ -125,13 +125,25 @@ impl JobId {
             text[11..35].as_chunks_mut::<4>().0.iter_mut().zip(self.0[4..22].as_chunks::<3>().0)
         {
             let word = u32::from_be_bytes([0, bytes[0], bytes[1], bytes[2]]);
-            for (i, c) in quad.iter_mut().enumerate() {
-                *c = BASE64[(word >> (18 - 6 * i) & 63) as usize];
-            }
+            quad[..2].copy_from_slice(&BASE64_PAIRS[(word >> 12) as usize]);
+            quad[2..].copy_from_slice(&BASE64_PAIRS[(word & 0xfff) as usize]);
         }
         hex_from(&mut text[36..40], &self.0[22..]);
         text
     }
+}
+
+/// The two digits of each number of twelve bits, and of each byte. Every job has its ID written twice at least.
+static BASE64_PAIRS: [[u8; 2]; 4096] = pairs_of(BASE64);
+static HEX_PAIRS: [[u8; 2]; 256] = pairs_of(HEX);
+
+const fn pairs_of<const PAIRS: usize>(digits: &[u8]) -> [[u8; 2]; PAIRS] {
+    let (mut pairs, mut number) = ([[0; 2]; PAIRS], 0);
+    while number < PAIRS {
+        pairs[number] = [digits[number / digits.len()], digits[number % digits.len()]];
+        number += 1;
+    }
+    pairs
 }
 
 /// Reads hex digits, and says which bits their values have: [`NO_DIGIT`] if one is none.
@@ -148,7 +160,7 @@ fn hex_into(bytes: &mut [u8], text: &[u8]) -> u32 {
 
 fn hex_from(text: &mut [u8], bytes: &[u8]) {
     for (pair, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(bytes) {
-        *pair = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]];
+        *pair = HEX_PAIRS[usize::from(*byte)];
     }
 }
 
