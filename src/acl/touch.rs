@@ -55,6 +55,7 @@ pub fn needs<'a>(request: &Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::Enqueue { ids }
         | Request::Nack { ids, .. }
         | Request::Dequeue { ids } => jobs(ids, Right::Read),
+        Request::Fenced(fenced) => see(Need::Job(fenced.id, Right::Read)),
         Request::Cancel { ids } => jobs(ids, Right::Write),
         Request::Working { id, .. } | Request::Show { id, .. } => {
             id.iter().for_each(|id| see(Need::Job(*id, Right::Read)));
@@ -66,7 +67,7 @@ pub fn needs<'a>(request: &Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::Pause { queue, change: None, .. }
         | Request::QConf(QConf::Get { queue, .. }) => see(Need::Queue(queue, Right::Read)),
         Request::Pause { queue, change: Some(_), .. }
-        | Request::QPurge { queue }
+        | Request::QPurge { queue, .. }
         | Request::QConf(QConf::Del { queue, .. }) => see(Need::Queue(queue, Right::Both)),
         Request::QConf(QConf::Set { queue, values }) => {
             see(Need::Queue(queue, Right::Both));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::header::Features;
 use super::nodes_conf::NodeFlags;
-use super::words::{KeyAnswer, Matching, Sibling};
+use super::words::{GroupWord, KeyAnswer, Matching, Sibling};
 use crate::types::{
     Ctime, Extras, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece, PolicyRow, QueueFigures,
     Span32,
@@ -240,6 +240,20 @@ pub enum Message<'a> {
         /// Reason, time and result.
         extras: Extras<'a>,
     },
+    /// A question or an answer about a group. Only for peers with [`Features::KEYS`](super::Features::KEYS).
+    Group(Box<GroupWord>),
+    /// "Send me the waiting jobs that this filter lets pass", for MOVE.
+    NeedMatches {
+        /// Their queue.
+        queue: Box<[u8]>,
+        /// The text of the filter.
+        filter: Box<[u8]>,
+    },
+    /// "Queue those of these jobs that are prepared": the sender holds none of them.
+    Commit {
+        /// The jobs.
+        jobs: Vec<JobId>,
+    },
     /// "How did this job end?"
     AskEnd {
         /// The job.
@@ -431,6 +445,11 @@ impl Message<'_> {
                 Message::Trace { job: *job, left: *left, extras: extras.to_static() }
             }
             Message::AskEnd { job } => Message::AskEnd { job: *job },
+            Message::Group(word) => Message::Group(word.clone()),
+            Message::Commit { jobs } => Message::Commit { jobs: jobs.clone() },
+            Message::NeedMatches { queue, filter } => {
+                Message::NeedMatches { queue: queue.clone(), filter: filter.clone() }
+            }
             &Message::AskKey { key, question, job, adds } => Message::AskKey { key, question, job, adds },
             &Message::KeyIs { key, question, answer, ref job } => {
                 Message::KeyIs { key, question, answer, job: job.as_ref().map(|job| job.to_static().into()) }
@@ -440,6 +459,13 @@ impl Message<'_> {
             Message::Policies { rows } => Message::Policies { rows: rows.clone() },
             Message::Cancelled { jobs } => Message::Cancelled { jobs: jobs.clone() },
             Message::Match { queue, word } => Message::Match { queue: queue.to_vec().into(), word: *word },
+            other => other.overview_to_static(),
+        }
+    }
+
+    /// The same for the messages that serve whoever looks at all nodes, or gives orders to all.
+    fn overview_to_static(&self) -> Message<'static> {
+        match self {
             Message::AskFigures { question, queue, after, count } => {
                 let queue = queue.as_ref().map(|queue| queue.to_vec().into());
                 Message::AskFigures { question: *question, queue, after: *after, count: *count }
@@ -458,11 +484,12 @@ impl Message<'_> {
                 Message::Order { number: *number, ends: *ends, search: Box::new(search.to_static()) }
             }
             Message::OrderDone { number, jobs } => Message::OrderDone { number: *number, jobs: *jobs },
+            other => unreachable!("to_static copies {} itself", other.name()),
         }
     }
 
     /// The feature without which a peer does not know such a message; none for those of RC1.
-    pub(super) const fn needs(&self) -> Option<Features> {
+    pub const fn needs(&self) -> Option<Features> {
         match self {
             Message::Holders { .. } | Message::HaveJobs { .. } => Some(Features::BATCH),
             Message::SyncJob { .. } => Some(Features::BATCH.and(Features::DISK)),
@@ -483,10 +510,14 @@ impl Message<'_> {
             | Message::Order { .. }
             | Message::OrderDone { .. }
             | Message::Cancelled { .. }
+            | Message::NeedMatches { .. }
+            | Message::Commit { .. }
             | Message::Trace { .. }
             | Message::AskEnd { .. } => Some(Features::BATCH.and(Features::SKIPS)),
             Message::Match { .. } => Some(Features::BATCH.and(Features::MATCHES)),
-            Message::AskKey { .. } | Message::KeyIs { .. } => Some(Features::BATCH.and(Features::KEYS)),
+            Message::AskKey { .. } | Message::KeyIs { .. } | Message::Group(_) => {
+                Some(Features::BATCH.and(Features::KEYS))
+            }
             _ => None,
         }
     }
@@ -528,6 +559,9 @@ impl Message<'_> {
             Message::Piece { .. } => "PIECE",
             Message::Order { .. } => "ORDER",
             Message::OrderDone { .. } => "ORDERDONE",
+            Message::Group(_) => "GROUP",
+            Message::NeedMatches { .. } => "NEEDMATCHES",
+            Message::Commit { .. } => "COMMIT",
         }
     }
 }

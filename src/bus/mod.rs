@@ -45,5 +45,5 @@ pub use header::{Features, Header};
 pub use message::{Counts, Gossip, MAX_JOBS, Message, Notice, Totals, holders_digest};
 pub use nodes_conf::{NodeFlags, NodeLine, NodesConf, NodesConfError};
 pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};
-pub use words::{KeyAnswer, KeyStage, Matching, Sibling};
+pub use words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 pub use writer::FrameWriter;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::types::{BodyArg, Ctime, JobId, JobImage, NodeId};
+use crate::types::{BodyArg, Ctime, JobId, JobImage, Millis, NodeId};
 
 /// A job that was added together with another one, and differs from it in nothing but this.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +54,82 @@ pub enum KeyStage {
     Over,
 }
 
+/// What nodes tell each other about groups (docs/protocol/jobs.md, "Groups").
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GroupWord {
+    /// "What is the highest place or token that you know?"
+    AskClock {
+        /// The question, as its answer names it.
+        question: u64,
+    },
+    /// The answer.
+    Clock {
+        /// To which question.
+        question: u64,
+        /// No place and no token that the sender knows is higher.
+        clock: u64,
+    },
+    /// "May a worker here have this job?"
+    AskTurn(Motion),
+    /// The answer.
+    Turn(Ballot),
+    /// "A job that came before yours has ended."
+    AskAgain {
+        /// The token of the question.
+        token: u64,
+    },
+}
+
+/// A job that a node wants to hand to a worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Motion {
+    /// The job's queue.
+    pub queue: Box<[u8]>,
+    /// The job's group.
+    pub group: Box<[u8]>,
+    /// The job.
+    pub job: JobId,
+    /// The job's place in its group.
+    pub place: u64,
+    /// The token that the worker would get.
+    pub token: u64,
+    /// How many jobs of the group workers may have at a time.
+    pub in_flight: u16,
+    /// How long a node that agrees must remember place and token. Zero: the order is soft.
+    pub remember: Millis,
+}
+
+/// One node's answer to a [`Motion`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ballot {
+    /// The token of the motion.
+    pub token: u64,
+    /// The sender's logical clock.
+    pub clock: u64,
+    /// What the sender knows of the job itself.
+    pub verdict: Verdict,
+    /// Unfinished jobs of the group that come first; no more than workers may have at a time.
+    pub ahead: Vec<JobId>,
+}
+
+/// What a node knows of the job of a [`Motion`]. The numbers are those on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Nothing speaks against the job itself.
+    Open = 0,
+    /// The job is over, or a worker has it.
+    Taken = 1,
+    /// The sender knows a token that is not lower.
+    LowToken = 2,
+    /// A later job of the group has had its turn.
+    Overtaken = 3,
+}
+
+impl Verdict {
+    /// All verdicts, by their numbers.
+    pub const ALL: [Verdict; 4] = [Verdict::Open, Verdict::Taken, Verdict::LowToken, Verdict::Overtaken];
+}
+
 /// What nodes and the meeting point of a queue tell each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Matching {
@@ -96,6 +172,8 @@ pub enum Matching {
     },
     /// From the meeting point: "Nobody has a job for your client that asked first."
     Nothing,
+    /// To all nodes: "Workers here ask for jobs of this queue, which is removed when it is idle."
+    InUse,
     /// "So many jobs of this limited queue could go to workers here now."
     AskPermits {
         /// Since when the sender counts.

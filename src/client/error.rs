@@ -135,6 +135,7 @@ fn remedy(code: &str) -> Option<&'static str> {
         "MAXLEN" => "let workers catch up, or raise MAXLEN",
         "PAUSED" => "wait until somebody says PAUSE with none",
         "CANCELLED" => "nobody needs the result any more",
+        "STALE" => "leave the job to the worker that has it now",
         "LEAVING" => "add the addresses of other nodes",
         "LOADING" => "wait until the server has read its file",
         _ => return None,

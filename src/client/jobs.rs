@@ -19,6 +19,8 @@ pub struct Job {
     pub additional_deliveries: u64,
     /// What the producer added beside the body; empty unless [`GetOptions::attributes`] asked for them.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    /// A number that grows with each delivery in the job's group; 0 without a group, or unless [`GetOptions::tokens`] asked for it.
+    pub token: u64,
 }
 
 /// Options of ADDJOB. What is not set is left to the server.
@@ -93,6 +95,19 @@ impl AddOptions {
         self.option("WINDOW", duration(window))
     }
 
+    /// Jobs with a higher priority are delivered first; 0 if not set. Servers before 0.2.0 refuse it.
+    #[must_use]
+    pub fn priority(self, priority: i16) -> AddOptions {
+        self.option("PRIORITY", priority.to_string())
+    }
+
+    /// Workers do the jobs of a group one after the other, in the order in which they were added. Servers before 0.2.0 refuse it.
+    #[must_use]
+    pub fn group(mut self, group: impl Into<Vec<u8>>) -> AddOptions {
+        self.words.extend([b"GROUP".to_vec(), group.into()]);
+        self
+    }
+
     /// Refuse the job if its queue has so many.
     #[must_use]
     pub fn max_len(self, jobs: u64) -> AddOptions {
@@ -126,11 +141,12 @@ pub struct GetOptions {
     count: u32,
     timeout: Duration,
     attributes: bool,
+    tokens: bool,
 }
 
 impl Default for GetOptions {
     fn default() -> GetOptions {
-        GetOptions { count: 1, timeout: Duration::from_secs(5), attributes: false }
+        GetOptions { count: 1, timeout: Duration::from_secs(5), attributes: false, tokens: false }
     }
 }
 
@@ -156,6 +172,12 @@ impl GetOptions {
     #[must_use]
     pub fn attributes(self) -> GetOptions {
         GetOptions { attributes: true, ..self }
+    }
+
+    /// Tell the token of each delivery, for [`Client::ack_fenced`]. Servers before 0.2.0 refuse it.
+    #[must_use]
+    pub fn tokens(self) -> GetOptions {
+        GetOptions { tokens: true, ..self }
     }
 }
 
@@ -273,6 +295,9 @@ impl Client {
         if options.attributes {
             words.push(b"WITHATTRS".to_vec());
         }
+        if options.tokens {
+            words.push(b"WITHTOKEN".to_vec());
+        }
         words.push(b"FROM".to_vec());
         words.extend(queues.iter().map(|queue| queue.as_ref().to_vec()));
         let reply = self.run(&words, Twice::Harmless, options.timeout)?;
@@ -282,6 +307,19 @@ impl Client {
     /// ACKJOB: the jobs are done. How many of them the node knew.
     pub fn ack(&mut self, ids: &[JobId]) -> Result<u64, Error> {
         self.on_jobs("ACKJOB", ids, Twice::Harmless)
+    }
+
+    /// ACKJOB … TOKEN: the job is done, unless another worker has got it since. Then the error is [`Error::Refused`] with the code
+    /// `STALE`. The job must have been fetched with [`GetOptions::tokens`].
+    pub fn ack_fenced(&mut self, job: &Job) -> Result<(), Error> {
+        let words = [
+            b"ACKJOB".to_vec(),
+            job.id.text().to_vec(),
+            b"TOKEN".to_vec(),
+            job.token.to_string().into_bytes(),
+        ];
+        // A second one would find the job over, and be refused.
+        self.number(&words, Twice::Harmful).map(|_| ())
     }
 
     /// ACKJOB … RESULT: the job is done, and this came out, up to 64 KiB. Whether the node knew the job.
@@ -448,6 +486,7 @@ fn job(reply: &Reply) -> Option<Job> {
         id: JobId::parse(id.bytes()?).ok()?,
         body: body.bytes()?.to_vec(),
         nacks: counter("nacks"),
+        token: counter("token"),
         additional_deliveries: counter("additional-deliveries"),
         attributes: attributes
             .map(|pair| Some((pair[0].bytes()?.to_vec(), pair[1].bytes()?.to_vec())))

@@ -5,9 +5,9 @@ use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
 use super::{CommandError, arguments};
-use crate::engine::{AddUnique, KeyRequest, OnceAdded, Order, Request, Unique, WaitJob};
+use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Request, Unique, WaitJob};
 use crate::types::extras::MAX_RESULT;
-use crate::types::{Args, JobId, Millis};
+use crate::types::{ArgList, Args, JobId, Millis};
 
 pub(super) const ACKJOB: CommandSpec = CommandSpec {
     name: "ackjob",
@@ -17,10 +17,45 @@ pub(super) const ACKJOB: CommandSpec = CommandSpec {
     summary: "Acknowledges jobs: they are done, and no node delivers them again.",
     complexity: "O(N), N the number of IDs",
     args: &[IDS],
-    options: &[RESULT, THEN],
+    options: &[TOKEN, RESULT, THEN],
     runs: Runs::InEngine(parse_ackjob),
     ..CommandSpec::BASE
 };
+
+pub(super) const TOKEN: ArgDoc = ArgDoc {
+    token: Some("TOKEN"),
+    ..ArgDoc::required(
+        "token",
+        ArgType::Integer,
+        "from GETJOB WITHTOKEN, for one job: refuse if another worker has got the job since",
+    )
+    .optional()
+};
+
+/// The value of TOKEN.
+pub(super) fn token(text: &[u8]) -> Result<u64, CommandError> {
+    arguments::integer(text).ok().and_then(|number| u64::try_from(number).ok()).ok_or(CommandError::TokenForm)
+}
+
+/// The request of a worker that shows its token.
+pub(super) fn fenced<'a>(id: &[u8], token: u64, act: FencedAct<'a>) -> Result<Request<'a>, CommandError> {
+    let id = arguments::job_id(id)?.ok_or(CommandError::BadJobId)?;
+    Ok(Request::Fenced(Box::new(Fenced { id, token, act })))
+}
+
+/// Some words of an ACKJOB are no IDs: they must be `id TOKEN token`.
+#[cold]
+fn parse_ack_with_token<'a>(
+    words: ArgList<'a>,
+    result: Option<&'a [u8]>,
+) -> Result<Request<'a>, CommandError> {
+    let is_token = |word: &[u8]| word.eq_ignore_ascii_case(b"TOKEN");
+    match words.iter().take(4).collect::<Vec<_>>()[..] {
+        [id, word, number] if is_token(word) => fenced(id, token(number)?, FencedAct::Ack { result }),
+        _ if words.iter().any(is_token) => Err(CommandError::TokenForm),
+        _ => Err(CommandError::BadJobId),
+    }
+}
 
 const RESULT: ArgDoc = ArgDoc {
     name: "data",
@@ -110,11 +145,11 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let list = args.list_from(1);
     let (ids, result) =
         if has_result { (list.truncated(count - 3), list.iter().last()) } else { (list, None) };
-    if !ids.iter().all(JobId::is_well_shaped) {
-        return Err(CommandError::BadJobId);
-    }
     if result.is_some_and(|result| result.len() > MAX_RESULT) {
         return Err(CommandError::ResultTooLong);
+    }
+    if !ids.iter().all(JobId::is_well_shaped) {
+        return parse_ack_with_token(ids, result);
     }
     Ok(Request::AckJob { ids, result })
 }

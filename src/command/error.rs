@@ -44,6 +44,10 @@ pub enum CommandError {
     TooManyAttributes,
     /// PRIORITY is out of its range.
     PriorityRange,
+    /// GROUP with no name, or with one that is too long.
+    GroupLength,
+    /// TOKEN without a number, or with several jobs.
+    TokenForm,
     /// AT is not a point in time.
     NotATime,
     /// KEEP is not a duration.
@@ -171,7 +175,7 @@ const NOT_A_TIME: &str =
     "ERR AT must be a time with its offset, such as 2027-03-01T09:00:00+02:00, or milliseconds since 1970";
 
 /// How MOVE is written.
-const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second], or queue STATE, or queue STOP; \
+const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second] [WHERE filter], or queue STATE, or queue STOP; \
                          the numbers are above zero, and the queues differ";
 
 const OUT_OF_MEMORY: &str = "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it";
@@ -230,6 +234,8 @@ impl CommandError {
             CommandError::DelayNotADuration => "ERR DELAY time must be a non negative number",
             CommandError::NotATime => NOT_A_TIME,
             CommandError::PriorityRange => "ERR PRIORITY must be a whole number from -32768 to 32767",
+            CommandError::GroupLength => "ERR GROUP takes a name of 1 to 1024 bytes",
+            CommandError::TokenForm => "ERR TOKEN follows one job ID, with the number from GETJOB WITHTOKEN",
             CommandError::KeepNotADuration => "ERR KEEP must be a duration such as 90, 10m or 7d",
             CommandError::KeyLength => KEY_LENGTH,
             CommandError::KeyMissing => "ERR WINDOW, REPLACE and WITHSTATE go with DEDUP key",

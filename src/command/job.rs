@@ -269,6 +269,19 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         },
     ),
     OptionRow::value(
+        "GROUP",
+        "name",
+        ArgType::Text,
+        "workers do the jobs of a group one after the other, in the order in which they were added",
+        |options, value| {
+            if value.is_empty() || value.len() > extras::MAX_GROUP {
+                return Err(CommandError::GroupLength);
+            }
+            options.extras.set(extras::GROUP, value);
+            Ok(())
+        },
+    ),
+    OptionRow::value(
         "DEDUP",
         "key",
         ArgType::Text,
@@ -333,14 +346,23 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
 ];
 
 /// How many options ADDJOB has.
-const OPTIONS: usize = 16;
+const OPTIONS: usize = 17;
 
 static ADDJOB_DOCS: [ArgDoc; OPTIONS] = options::first_docs(&ADDJOB_OPTIONS);
 static ADDJOBS_DOCS: [ArgDoc; OPTIONS + 1] = options::docs(&ADDJOB_OPTIONS);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
+    if args.len() == 4 {
+        return addjob_with(args, AddJobOptions::NONE);
+    }
     let mut options = AddJobOptions::NONE;
     options::parse(&ADDJOB_OPTIONS[..OPTIONS], &args, 4, &mut options, options::refuse)?;
+    addjob_with(args, options)
+}
+
+/// Inlined, so that an ADDJOB without options writes their defaults straight into the request.
+#[inline(always)]
+fn addjob_with(args: Args<'_>, options: AddJobOptions) -> Result<Request<'_>, CommandError> {
     let replication = options.replication()?;
     // After the options: that order is published.
     let timeout = arguments::timeout(args.at(3))?;

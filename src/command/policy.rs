@@ -1,6 +1,7 @@
 //! What queues are told to do: QCONF, QPURGE, MOVE.
 
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
+use super::topics::WHERE;
 use super::{CommandError, arguments};
 use crate::engine::{MoveJobs, PolicyField, QConf, Request};
 use crate::types::Args;
@@ -26,7 +27,7 @@ pub(super) const QCONF: CommandSpec = CommandSpec {
 
 pub(super) const QPURGE: CommandSpec = CommandSpec {
     name: "qpurge",
-    arity: Arity::Exactly(2),
+    arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DRAINS),
     group: Group::Queues,
     summary: "Ends all jobs of a queue that exist now, on all nodes, those too that are away.",
@@ -36,7 +37,8 @@ pub(super) const QPURGE: CommandSpec = CommandSpec {
         ArgType::Text,
         "the queue; with * at its end all whose names begin so",
     )],
-    runs: Runs::InEngine(|args| Ok(Request::QPurge { queue: args.into_arg(1) })),
+    options: &[WHERE],
+    runs: Runs::InEngine(parse_qpurge),
     ..CommandSpec::BASE
 };
 
@@ -64,6 +66,7 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
             ..ArgDoc::required("jobs", ArgType::Integer, "how many per second; 10,000 if not given")
                 .optional()
         },
+        WHERE,
         ArgDoc {
             token: Some("STATE"),
             ..ArgDoc::required("state", ArgType::Flag, "tell how far it is").optional()
@@ -73,6 +76,15 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     runs: Runs::InEngine(parse_move),
     ..CommandSpec::BASE
 };
+
+fn parse_qpurge(args: Args<'_>) -> Result<Request<'_>, CommandError> {
+    let filter = match args.len() {
+        2 => None,
+        4 if args.at(2).eq_ignore_ascii_case(b"WHERE") => Some(Box::new(arguments::filter(args.at(3))?)),
+        _ => return Err(CommandError::Syntax),
+    };
+    Ok(Request::QPurge { queue: args.into_arg(1), filter })
+}
 
 fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is = |at: usize, word: &str| args.at(at).eq_ignore_ascii_case(word.as_bytes());
@@ -86,8 +98,8 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         let what = if is(2, "state") { MoveJobs::State } else { MoveJobs::Stop };
         return Ok(Request::Move { from: args.into_arg(1), what });
     }
-    let names_target = len > 2 && !is(2, "count") && !is(2, "rate");
-    let (mut count, mut rate) = (u64::MAX, 0);
+    let names_target = len > 2 && !is(2, "count") && !is(2, "rate") && !is(2, "where");
+    let (mut count, mut rate, mut filter) = (u64::MAX, 0, None);
     let options = if names_target { 3 } else { 2 };
     if !(len - options).is_multiple_of(2) || (names_target && args.at(1) == args.at(2)) {
         return Err(CommandError::MoveForm);
@@ -96,13 +108,14 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         match () {
             () if is(at, "count") => count = number(at + 1)?,
             () if is(at, "rate") => rate = number(at + 1)?,
+            () if is(at, "where") => filter = Some(Box::new(arguments::filter(args.at(at + 1))?)),
             () => return Err(CommandError::MoveForm),
         }
     }
     let mut queues = args.list_from(1).iter();
     let from = queues.next().unwrap_or_default();
     let to = queues.next().filter(|_| names_target);
-    Ok(Request::Move { from, what: MoveJobs::Start { to, count, rate } })
+    Ok(Request::Move { from, what: MoveJobs::Start { to, count, rate, filter } })
 }
 
 fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
@@ -175,7 +188,7 @@ mod tests {
 
     #[test]
     fn move_tells_queues_from_options() {
-        const FORM: &str = "-ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second], or queue STATE, or \
+        const FORM: &str = "-ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second] [WHERE filter], or queue STATE, or \
                             queue STOP; the numbers are above zero, and the queues differ";
         let all = u64::MAX;
         for (line, expected) in [

@@ -1,12 +1,15 @@
 //! Fetching jobs and putting them back, and queues as such: GETJOB, ENQUEUE, NACK, DEQUEUE, WORKING, QLEN,
 //! QPEEK, QSTAT, PAUSE.
 
+use super::ack::{TOKEN, fenced, token};
 use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::{CommandError, arguments};
-use crate::engine::{Failure, GetByPattern, GetJob, Global, Order, PauseState, Request, Wait, With};
+use crate::engine::{
+    Failure, FencedAct, GetByPattern, GetJob, Global, Order, PauseState, Request, Wait, With,
+};
 use crate::types::{Args, JobId, Millis};
 
 const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the queue");
@@ -170,7 +173,7 @@ struct GetJobOptions {
     first_queue: Option<usize>,
 }
 
-static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 7] = [
+static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
     OptionRow::flag("NOHANG", "nohang", "do not wait when there is no job", |options| options.no_hang = true),
     OptionRow::value(
         "TIMEOUT",
@@ -202,6 +205,12 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 7] = [
     OptionRow::flag("WITHATTRS", "withattrs", "tell the attributes of each job too", |options| {
         options.with.extras = true;
     }),
+    OptionRow::flag(
+        "WITHTOKEN",
+        "withtoken",
+        "tell a number that grows with each delivery in a group; 0 without a group",
+        |options| options.with.token = true,
+    ),
     OptionRow::value(
         "LEASE",
         "duration",
@@ -222,7 +231,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 7] = [
     ),
 ];
 
-static GETJOB_DOCS: [ArgDoc; 7] = options::docs(&GETJOB_OPTIONS);
+static GETJOB_DOCS: [ArgDoc; 8] = options::docs(&GETJOB_OPTIONS);
 
 fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = GetJobOptions {
@@ -263,24 +272,39 @@ fn lease(text: &[u8]) -> Result<Millis, CommandError> {
     if lease == Millis(0) { Err(CommandError::LeaseNotPositive) } else { Ok(lease) }
 }
 
-static WORKING_OPTIONS: [OptionRow<Option<Millis>>; 1] = [OptionRow::value(
-    "FOR",
-    "duration",
-    ArgType::Duration,
-    "how much more time the worker needs; the job's RETRY if not given",
-    |options, value| {
-        *options = Some(lease(value)?);
-        Ok(())
-    },
-)];
+#[derive(Default)]
+struct WorkingOptions {
+    lease: Option<Millis>,
+    token: Option<u64>,
+}
 
-static WORKING_DOCS: [ArgDoc; 1] = options::docs(&WORKING_OPTIONS);
+static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 2] = [
+    OptionRow::value(
+        "FOR",
+        "duration",
+        ArgType::Duration,
+        "how much more time the worker needs; the job's RETRY if not given",
+        |options, value| {
+            options.lease = Some(lease(value)?);
+            Ok(())
+        },
+    ),
+    OptionRow::value("TOKEN", TOKEN.name, TOKEN.kind, TOKEN.summary, |options, value| {
+        token(value).map(|token| options.token = Some(token))
+    }),
+];
+
+static WORKING_DOCS: [ArgDoc; 2] = options::docs(&WORKING_OPTIONS);
 
 fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let id = arguments::job_id(args.at(1))?;
-    let mut lease = None;
-    options::parse(&WORKING_OPTIONS, &args, 2, &mut lease, options::refuse)?;
-    Ok(Request::Working { id, lease })
+    let mut options = WorkingOptions::default();
+    options::parse(&WORKING_OPTIONS, &args, 2, &mut options, options::refuse)?;
+    let WorkingOptions { lease, token } = options;
+    match token {
+        Some(token) => fenced(args.at(1), token, FencedAct::Working { lease }),
+        None => Ok(Request::Working { id, lease }),
+    }
 }
 
 /// The options of NACK, which stand behind the IDs.
@@ -289,9 +313,10 @@ struct NackOptions {
     delay: Option<Millis>,
     reason: Option<usize>,
     dead: bool,
+    token: Option<u64>,
 }
 
-static NACK_OPTIONS: [OptionRow<NackOptions>; 3] = [
+static NACK_OPTIONS: [OptionRow<NackOptions>; 4] = [
     OptionRow::value(
         "DELAY",
         "duration",
@@ -308,9 +333,12 @@ static NACK_OPTIONS: [OptionRow<NackOptions>; 3] = [
     OptionRow::flag("DEAD", "dead", "nobody can do these jobs: they become dead letters", |options| {
         options.dead = true;
     }),
+    OptionRow::value("TOKEN", TOKEN.name, TOKEN.kind, TOKEN.summary, |options, value| {
+        token(value).map(|token| options.token = Some(token))
+    }),
 ];
 
-static NACK_DOCS: [ArgDoc; 3] = options::docs(&NACK_OPTIONS);
+static NACK_DOCS: [ArgDoc; 4] = options::docs(&NACK_OPTIONS);
 
 fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is_option = |word: &[u8]| {
@@ -325,7 +353,12 @@ fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         return Err(CommandError::BadJobId);
     }
     let reason = options.reason.and_then(|at| words.iter().nth(at - 1));
-    Ok(Request::Nack { ids, failure: Failure { delay: options.delay, reason, dead: options.dead } })
+    let failure = Failure { delay: options.delay, reason, dead: options.dead };
+    match (options.token, ids.iter().next()) {
+        (None, _) => Ok(Request::Nack { ids, failure }),
+        (Some(token), Some(id)) if end == 2 => fenced(id, token, FencedAct::Nack(failure)),
+        (Some(_), _) => Err(CommandError::TokenForm),
+    }
 }
 
 /// Words take effect from left to right, starting from "nothing paused".

@@ -127,7 +127,7 @@ fn show(request: &Request<'_>) -> String {
             format!("{order:?} {queue} {state} {:?}", String::from_utf8_lossy(&search.text))
         }
         Request::AskPiece(asked) => format!("{asked:?}"),
-        Request::Move { from, what: MoveJobs::Start { to, count, rate } } => {
+        Request::Move { from, what: MoveJobs::Start { to, count, rate, filter: None } } => {
             format!("Move {} to {} {count} {rate}", text(from), to.map_or("where it was".to_owned(), text))
         }
         Request::Move { from, what } => format!("Move {} {what:?}", text(from)),
@@ -144,11 +144,13 @@ fn show(request: &Request<'_>) -> String {
         Request::Topic(TopicRequest::List { topic }) => {
             format!("List {{ topic: {:?} }}", topic.map(|topic| String::from_utf8_lossy(topic)))
         }
-        Request::QPurge { queue } => format!("QPurge {{ queue: {} }}", text(queue)),
+        Request::QPurge { queue, filter: None } => format!("QPurge {{ queue: {} }}", text(queue)),
         Request::Cancel { ids } => format!("Cancel {{ ids: {} }}", list(ids)),
         Request::QConf(QConf::List) => "List".to_owned(),
         Request::Working { .. }
         | Request::Show { .. }
+        | Request::Fenced(_)
+        | Request::QPurge { .. }
         | Request::Hello
         | Request::Cluster(_)
         | Request::FlushAll => {

@@ -80,9 +80,7 @@ impl Engine {
     fn set_result(&mut self, id: JobId, result: &[u8]) {
         match self.jobs.find(&id) {
             Some(index) if self.jobs[index].state != JobState::Acked => {
-                let mut extras = self.jobs.extras(&self.jobs[index]).clone();
-                extras.set(RESULT, result);
-                self.jobs.set_extras(index, extras);
+                self.jobs.set_extra(index, RESULT, result);
             }
             None if !self.nodes.is_alone() && !self.recently_removed.contains(&id, self.now) => {
                 self.leave_foreign_trace(id, result);

@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 
 use super::effect::Effects;
+use super::groups::GroupOrder;
 use super::input::ClientId;
 use super::job::Job;
 use super::life::{Draft, Then};
@@ -13,6 +14,7 @@ use super::replication::DISKS;
 use super::reply::Refusal;
 use super::request::{AddJob, Replication};
 use super::{Engine, QueueId};
+use crate::types::extras::GROUP;
 use crate::types::{JobId, Millis, NodeSet, Span32, limits};
 
 /// How many copies of a new job there are to be.
@@ -44,10 +46,16 @@ impl Engine {
     /// Inlined, so that ADDJOB pays nothing for the others.
     #[inline(always)]
     pub(super) fn add(&mut self, request: AddJob<'_>, id: Option<JobId>, then: Then, out: &mut Effects) {
-        self.draft(request, id, out, |engine, draft, out| match draft {
-            Ok(draft) => engine.create(draft, then, out),
-            Err(refusal) => engine.not_created(then, refusal, out),
-        });
+        self.draft(
+            request,
+            id,
+            out,
+            #[inline(always)]
+            |engine, draft, out| match draft {
+                Ok(draft) => engine.create(draft, then, out),
+                Err(refusal) => engine.not_created(then, refusal, out),
+            },
+        );
     }
 
     /// Hands over the job that a request asks for, if it may be added now. It is large: returning it would move it.
@@ -64,13 +72,19 @@ impl Engine {
             request.delay = Span32::new(at.since(self.now));
         }
         let name = self.queues.find(request.queue);
-        let terms = match name.and_then(|name| self.queues.queue(name)) {
+        let mut terms = match name.and_then(|name| self.queues.queue(name)) {
             Some(queue) => self.terms(&request, &queue.policy, queue.refuses()),
             None => {
                 let policy = self.queues.policies.told(request.queue);
                 self.terms(&request, &policy, policy.pause.input.then_some(Refusal::Paused))
             }
         };
+        if !request.extras.is_empty() && request.extras.get(GROUP).is_some() {
+            match self.copies_in_group(&request, name, terms.copies, terms.retry) {
+                Ok(copies) => terms.copies = copies,
+                Err(refusal) => return then(self, Err(refusal), out),
+            }
+        }
         let external = self.keeps_no_copies(terms.copies.wanted);
         if let Err(refusal) = self.check_add(&request, name, &terms, external) {
             return then(self, Err(refusal), out);
@@ -128,6 +142,31 @@ impl Engine {
         }
     }
 
+    /// The copies of a job with a group. A strict order needs them on most nodes, whatever the producer says.
+    #[cold]
+    #[inline(never)]
+    fn copies_in_group(
+        &self,
+        request: &AddJob<'_>,
+        name: Option<QueueId>,
+        copies: Copies,
+        retry: Span32,
+    ) -> Result<Copies, Refusal> {
+        if retry.is_zero() || request.replication == Replication::Async {
+            return Err(Refusal::GroupUnconfirmed);
+        }
+        let majority = self.majority();
+        match self.policy_by_name(name, request.queue).group_order {
+            GroupOrder::Soft => Ok(copies),
+            GroupOrder::Strict if self.nodes.reachable().len() + 1 < u32::from(majority) => {
+                Err(Refusal::NoMajority)
+            }
+            GroupOrder::Strict => {
+                Ok(Copies { wanted: copies.wanted.max(majority), fewest: copies.fewest.max(majority) })
+            }
+        }
+    }
+
     /// Whether this node keeps no copy of a new job, only asks others to: when it leaves, and when it is short of memory
     /// while there are enough others. Too few others do not make it refuse jobs for which it has room.
     pub(super) fn keeps_no_copies(&self, replicate: u16) -> bool {
@@ -137,6 +176,7 @@ impl Engine {
     }
 
     /// The checks after those of form; the first that fails decides.
+    #[inline(always)]
     fn check_add(
         &self,
         request: &AddJob<'_>,

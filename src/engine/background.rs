@@ -23,7 +23,7 @@ struct Work {
 }
 
 /// All kinds, in the order in which they are done.
-const ALL: [Work; 18] = [
+const ALL: &[Work] = &[
     Work {
         name: "clients whose time to wait is over",
         next: |engine| engine.waiters.next_deadline(),
@@ -80,6 +80,11 @@ const ALL: [Work; 18] = [
         go_on: Engine::run_schedules,
     },
     Work { name: "jobs that MOVE moves", next: Engine::next_move, go_on: Engine::go_on_moving },
+    Work {
+        name: "jobs for the MOVE of another node",
+        next: Engine::next_shipment,
+        go_on: Engine::go_on_shipping,
+    },
     Work { name: "jobs that REPLAY adds", next: Engine::next_replay, go_on: Engine::go_on_replaying },
     Work {
         name: "questions about kept jobs",
@@ -95,6 +100,16 @@ const ALL: [Work; 18] = [
         name: "orders about all jobs that are looked for",
         next: |engine| engine.orders.next_deadline(),
         go_on: Engine::go_on_with_orders,
+    },
+    Work {
+        name: "questions about groups",
+        next: |engine| engine.grouping.next_deadline(),
+        go_on: Engine::go_on_grouping,
+    },
+    Work {
+        name: "bound queues that may be idle",
+        next: |engine| engine.subscriptions.next_deadline(),
+        go_on: Engine::look_at_subscriptions,
     },
     Work { name: "other nodes", next: |engine| engine.nodes.next_deadline(), go_on: Engine::tick_nodes },
     Work {
@@ -113,7 +128,7 @@ impl Engine {
 
     /// Does the background work that is due.
     pub(super) fn work_in_background(&mut self, out: &mut Effects) {
-        for work in &ALL {
+        for work in ALL {
             (work.go_on)(self, out);
         }
         self.plan_work();

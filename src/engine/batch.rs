@@ -16,7 +16,6 @@ use super::job::JobIndex;
 use super::life::{Draft, Due, Then};
 use super::pending::Waiting;
 use super::persist::Hold;
-use super::purge::was_purged;
 use super::queue::Queue;
 use super::replication::Confirm;
 use super::reply::{Refusal, Reply};
@@ -83,9 +82,7 @@ impl Engine {
             .into_iter()
             .map(|body| self.make(Draft { body: body.into_body(), ..draft.clone() }))
             .collect();
-        let (needs_others, answers_at_once) =
-            (draft.replicate > 1 || !draft.kept_here, draft.replication == Replication::Async);
-        if needs_others && !answers_at_once {
+        if self.needs_others(&draft) && draft.replication != Replication::Async {
             return self.wait_for_batch(client, jobs, &draft, bytes, out);
         }
         if draft.replication == Replication::OnDisk {
@@ -116,7 +113,8 @@ impl Engine {
             self.set_due(*index, Due::Never);
         }
         self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ready: 0, waiting });
-        if replication == Replication::Sync && bytes <= TOGETHER {
+        // Jobs of a group differ in their places, for which the common message has no room.
+        if replication == Replication::Sync && bytes <= TOGETHER && !self.lacks_place(jobs[0]) {
             self.send_together(&jobs, out);
             self.plan_next_try(jobs[0], waiting);
             return self.look_at_batch(number, out);
@@ -131,7 +129,11 @@ impl Engine {
         let (first, others) = jobs.split_first().expect("a batch has a job");
         let job = &self.jobs[*first];
         let wanted = u32::from(job.replicate).saturating_sub(job.holders.len());
-        let chosen = self.choose(self.candidates(Replication::Sync), wanted);
+        let candidates = self.candidates(Replication::Sync);
+        let chosen = match self.needs_able_holders(*first) {
+            true => self.choose_holders(*first, candidates, wanted),
+            false => self.choose(candidates, wanted),
+        };
         for index in jobs {
             let job = &mut self.jobs[*index];
             job.holders = job.holders.union(chosen);
@@ -173,7 +175,8 @@ impl Engine {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         let is_late = batch.waiting.deadline <= self.now;
         let is_ready = |index: &JobIndex| {
-            is_late && self.jobs[*index].confirmed.len() >= batch.waiting.fewest || self.has_copies(*index)
+            let is_enough = is_late && self.jobs[*index].confirmed.len() >= batch.waiting.fewest;
+            (is_enough || self.has_copies(*index)) && !self.lacks_place(*index)
         };
         let ready =
             batch.ready + batch.jobs[batch.ready..].iter().take_while(|index| is_ready(index)).count();
@@ -256,7 +259,7 @@ impl Engine {
         if !self.takes_copies(first, name) {
             return;
         }
-        let purged = was_purged(first.ctime, self.policy_by_name(name, &first.queue).purged_until);
+        let purged = self.is_image_purged(first, name);
         let name = self.queues.intern(&first.queue);
         let holders = self.rows_of(&first.nodes);
         let mut kept = Vec::with_capacity(others.len() + 1);

@@ -240,7 +240,7 @@ impl Engine {
         loop {
             let before = wanted;
             for queue in queues {
-                if wanted > 0 && self.hand_out(*queue, lease, out) {
+                if wanted > 0 && self.hand_out(*queue, wanted, lease, out) {
                     wanted -= 1;
                 }
             }
@@ -250,11 +250,11 @@ impl Engine {
         }
     }
 
-    /// Adds the next job of a queue to the rows, if one may go.
-    fn hand_out(&mut self, name: QueueId, lease: Option<Millis>, out: &mut Effects) -> bool {
+    /// Adds the next job of a queue to the rows, if one may go. The client wants so many more.
+    fn hand_out(&mut self, name: QueueId, wanted: u64, lease: Option<Millis>, out: &mut Effects) -> bool {
         let to = Receiver::Worker { lease };
-        let is_handed_out =
-            self.deliver(name, to, out) || (self.gets_permit(name, out) && self.deliver(name, to, out));
+        let is_handed_out = self.deliver(name, to, out)
+            || (self.frees_a_job(name, wanted, out) && self.deliver(name, to, out));
         if !is_handed_out {
             return false;
         }
@@ -262,6 +262,18 @@ impl Engine {
             self.job_was_taken(name, out);
         }
         true
+    }
+
+    /// No job may go: asks for the votes and the permit that the next job lacks. True if a job may go now.
+    #[cold]
+    fn frees_a_job(&mut self, name: QueueId, wanted: u64, out: &mut Effects) -> bool {
+        if self.queues.queue(name).is_some_and(Queue::has_groups) {
+            self.call_votes(name, wanted, out);
+        }
+        if self.queues.queue(name).is_some_and(Queue::lacks_permit) {
+            self.ask_for_permits(name, 1, out);
+        }
+        self.queues.queue(name).is_some_and(Queue::has_next)
     }
 
     /// Other nodes may have more jobs, or want to know that there are fewer.
@@ -404,6 +416,7 @@ impl Engine {
     #[inline]
     pub(super) fn settle(&mut self, out: &mut Effects) {
         if !self.ready.is_empty()
+            || self.jobs.groups().has_changed()
             || self.meeting_points.has_own_words()
             || self.end_waits.has_news()
             || self.searches.has_news()
@@ -417,6 +430,7 @@ impl Engine {
     #[inline(never)]
     fn settle_queues(&mut self, out: &mut Effects) {
         loop {
+            self.follow_groups(out);
             let mut served = 0;
             while let Some(name) = self.ready.get(served).copied() {
                 served += 1;
@@ -429,24 +443,25 @@ impl Engine {
                 }
             }
             self.ready.clear();
-            if !self.hear_myself(out) && !self.go_on_searching(out) {
+            if !self.jobs.groups().has_changed() && !self.hear_myself(out) && !self.go_on_searching(out) {
                 return self.tell_of_ends(out);
             }
         }
     }
 
     fn serve_line(&mut self, name: QueueId, out: &mut Effects) {
-        while let Some(queue) = self.queues.queue_mut(name) {
-            if !queue.has_next() || queue.line.is_empty() {
-                return;
+        while let Some(queue) = self.queues.queue(name).filter(|queue| !queue.line.is_empty()) {
+            if queue.has_groups() {
+                self.call_votes(name, 0, out);
             }
+            let Some(queue) = self.queues.queue_mut(name).filter(|queue| queue.has_next()) else { return };
             let Some(key) = queue.line.pop_place() else { return };
             if !self.waiters.is_live(key) {
                 continue;
             }
             let waiter = self.unblock(key.slot);
             let mark = out.rows_mark();
-            self.hand_out(name, waiter.lease, out);
+            self.hand_out(name, 1, waiter.lease, out);
             let rows = out.rows_since(mark);
             out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
         }

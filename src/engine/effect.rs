@@ -115,7 +115,9 @@ impl Outgoing {
             }
             Outgoing::YourJobs { .. } => true,
             Outgoing::ReplJob { late_holder, .. } | Outgoing::SyncJob { late_holder, .. } => *late_holder,
-            Outgoing::Other(message) => matches!(**message, Message::KeyIs { .. } | Message::GotJobs { .. }),
+            Outgoing::Other(message) => {
+                matches!(**message, Message::KeyIs { .. } | Message::GotJobs { .. } | Message::Group(_))
+            }
             Outgoing::ReplJobs { .. } => false,
         }
     }

@@ -125,7 +125,7 @@ impl Engine {
         self.count_jobs(ids, |engine, index| engine.give_back(index, failure, out))
     }
 
-    fn give_back(&mut self, index: JobIndex, failure: Failure<'_>, out: &mut Effects) -> bool {
+    pub(super) fn give_back(&mut self, index: JobIndex, failure: Failure<'_>, out: &mut Effects) -> bool {
         let job = &self.jobs[index];
         // Whoever knows that a job cannot be done may say so late.
         let possible = match job.state {
@@ -137,9 +137,7 @@ impl Engine {
             return false;
         }
         if let Some(error) = failure.reason {
-            let mut list = self.jobs.extras(job).clone();
-            list.set(LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)]);
-            self.jobs.set_extras(index, list);
+            self.jobs.set_extra(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)]);
             self.mark_changed(index, Change::New);
         }
         let name = self.jobs[index].queue;

@@ -9,7 +9,6 @@ use super::demand::Demand;
 use super::effect::{Effects, Outgoing};
 use super::job::{Job, JobFlags, JobIndex, QueueId};
 use super::life::{Cause, Receiver};
-use super::purge::was_purged;
 use super::queue::Taker;
 use super::request::JobState;
 use crate::bus::{MAX_JOBS, Message, Notice};
@@ -391,7 +390,7 @@ impl Engine {
             return;
         }
         let name = self.queues.find(&image.queue);
-        if was_purged(image.ctime, self.policy_by_name(name, &image.queue).purged_until) {
+        if self.is_image_purged(&image, name) {
             return self.refuse_purged(sender, id, out);
         }
         let index = match self.jobs.find(&id) {

@@ -182,6 +182,7 @@ impl Engine {
             paused_in: u64::from(queue.policy.pause.input),
             paused_out: u64::from(queue.policy.pause.output),
             ended: queue.ended(),
+            holdups: queue.holdups(),
             ..QueueFigures::default()
         }
     }

@@ -73,7 +73,10 @@ impl Engine {
                 self.take_order(sender, number, order, &search, out);
             }
             Message::OrderDone { number, jobs } => self.order_done(sender, number, jobs, out),
+            Message::Group(word) => self.group_message(sender, *word, out),
+            Message::NeedMatches { queue, filter } => self.need_matches(sender, &queue, &filter),
             Message::Cancelled { jobs } => self.jobs_were_cancelled(&jobs),
+            Message::Commit { jobs } => self.commit_message(&jobs, out),
             Message::Match { queue, word } => self.match_message(sender, &queue, word, out),
         }
     }

@@ -105,6 +105,7 @@ impl Engine {
             comings: queue.comings(),
             moved: queue.moved(),
             held_by: queue.held_by(),
+            groups: queue.holdups().groups,
         }))
     }
 }

@@ -9,6 +9,7 @@
 //! * the slab's notes about free slots and pages agree with the slots.
 
 mod extras;
+mod groups;
 mod id_index;
 mod slab;
 mod slot_code;
@@ -16,8 +17,11 @@ mod slot_code;
 use std::ops;
 
 use super::job::{Job, JobIndex};
+use crate::types::extras::Tag;
 use crate::types::{Extras, JobId, KeyMark};
 use extras::ExtrasTable;
+use groups::GroupIndex;
+pub(crate) use groups::{GroupId, Member};
 use id_index::IdIndex;
 use slab::Slab;
 use slot_code::SlotCode;
@@ -151,7 +155,9 @@ impl JobTable {
             self.index.remove(job.0, &self.slab);
         }
         let mut record = self.slab.remove(job.0);
-        self.extras.remove(&mut record);
+        if record.has_extras() {
+            self.extras.set(&mut record, job, Extras::NONE);
+        }
         record
     }
 
@@ -163,7 +169,30 @@ impl JobTable {
     /// Replaces the extras of a job.
     pub(crate) fn set_extras(&mut self, job: JobIndex, extras: Extras<'static>) {
         let record = self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job));
-        self.extras.set(record, extras);
+        if record.has_extras() || !extras.is_empty() {
+            self.extras.set(record, job, extras);
+        }
+    }
+
+    /// Gives one of a job's extras a value.
+    pub(crate) fn set_extra(&mut self, job: JobIndex, tag: Tag, value: &[u8]) {
+        let extras = self.extras.of(&self[job]).with(tag, value);
+        self.set_extras(job, extras);
+    }
+
+    /// The job's place in its group, if it has one.
+    pub(crate) fn member(&self, job: JobIndex) -> Option<Member> {
+        let record = &self[job];
+        self.extras.groups.member(record, job, self.extras.of(record))
+    }
+
+    /// The unfinished jobs of all groups.
+    pub(crate) fn groups(&self) -> &GroupIndex {
+        &self.extras.groups
+    }
+
+    pub(crate) fn groups_mut(&mut self) -> &mut GroupIndex {
+        &mut self.extras.groups
     }
 
     /// Whether any job is a dead letter.
@@ -252,6 +281,7 @@ impl JobTable {
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.slab.audit()?;
         self.extras.audit(self.iter().map(|(_, job)| job))?;
+        self.extras.groups.audit(self.iter().filter_map(|(job, _)| self.member(job)))?;
         let indexed = self.iter().filter(|(job, record)| self.code.slot(&record.id) != job.0).count();
         self.index.audit(indexed)?;
         match self.iter().find(|(job, record)| self.find(&record.id) != Some(*job)) {

@@ -10,7 +10,6 @@ use super::Engine;
 use super::effect::{Effects, Outgoing};
 use super::input::ClientId;
 use super::job::JobIndex;
-use super::purge::was_purged;
 use super::reply::Reply;
 use super::request::ReadKept;
 use crate::bus::{Features, Message};
@@ -234,14 +233,14 @@ impl Engine {
         count: u32,
         filter: Option<&Filter>,
     ) -> (Vec<(JobId, Vec<u8>)>, bool) {
-        let purged_until = self.policy_by_name(self.queues.find(queue), queue).purged_until;
+        let policy = self.policy_by_name(self.queues.find(queue), queue);
         let (mut jobs, mut bytes) = (Vec::new(), 0);
         for id in self.traces.kept.range(queue, from, to) {
             let kept = self.traces.get(&id).and_then(|trace| trace.extras.get(KEPT));
             let Some((kept, job)) = kept.and_then(|kept| Some((kept, KeptJob::read(kept)?))) else {
                 continue;
             };
-            if was_purged(job.created, purged_until) || !job.passes(filter) {
+            if policy.has_purged(job.created, |filter| job.passes(Some(filter))) || !job.passes(filter) {
                 continue;
             }
             if jobs.len() as u32 > count || bytes > ANSWER_BYTES {

@@ -108,7 +108,8 @@ impl Engine {
             self.tell_askers(name, out);
         }
         let Some(queue) = self.queues.queue_mut(name) else { return };
-        let mut stand = Stand { jobs: queue.may_go() as u32, waiting: queue.line.waiting_for_long() };
+        let waiting = queue.line.waiting_for_long().saturating_sub(queue.open_votes());
+        let mut stand = Stand { jobs: queue.may_go() as u32, waiting };
         if queue.policy.pause.output {
             stand = Stand { jobs: 0, waiting: 0 };
         }
@@ -220,6 +221,7 @@ impl Engine {
                 }
                 desk.seek(node, jobs, false, now);
             }
+            Matching::InUse => return self.subscription_is_in_use(name),
             Matching::Nothing => return self.nothing_for_poll(name, out),
             Matching::AskPermits { .. } | Matching::Permits { .. } => unreachable!("they were heard above"),
         }
@@ -376,6 +378,10 @@ impl Engine {
             let now = self.now;
             let Some(place) = self.meeting_points(name, 0).first().copied() else { continue };
             let queue = self.queues.queue_mut(name).expect("a queue with waiting clients stays");
+            if queue.open_votes() > 0 {
+                // A job of this node may be the client's in a moment.
+                return;
+            }
             let polls = &mut queue.traffic_mut(now).demand.polls;
             while polls.front().is_some_and(|key| !self.waiters.is_live(*key)) {
                 polls.pop_front();

@@ -31,6 +31,7 @@ mod evacuation;
 mod failing;
 mod federation;
 mod global;
+mod groups;
 mod inbox;
 mod input;
 mod inspect;
@@ -70,6 +71,7 @@ mod restore_tests;
 mod scan;
 mod schedules;
 mod settings;
+mod subscriptions;
 mod successor;
 mod sweep;
 mod topics;
@@ -116,9 +118,10 @@ pub use reply::{
     Refusal, Reply, ScheduleDetails,
 };
 pub use request::{
-    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, Failure, GetByPattern, GetJob, Global,
-    JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs, OnceAdded, Order, PauseState, QConf, QScan,
-    ReadKept, ReplayJobs, Replication, Request, ScanBudget, TopicRequest, Unique, Wait, WaitJob, With,
+    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, Failure, Fenced, FencedAct,
+    GetByPattern, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs, OnceAdded,
+    Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Replication, Request, ScanBudget, TopicRequest,
+    Unique, Wait, WaitJob, With,
 };
 pub use restore::Requeueing;
 pub use schedules::{CronRequest, Missed, Schedule, TimingError};
@@ -149,6 +152,8 @@ pub struct Engine {
     /// Keys that clients want jobs for.
     searches: Searches,
     schedules: Schedules,
+    grouping: groups::Grouping,
+    subscriptions: subscriptions::Subscriptions,
     /// Queues, by the time when it is looked at their traffic between nodes again.
     asking: BTreeSet<(UnixMillis, QueueId)>,
     meeting_points: MeetingPoints,
@@ -162,6 +167,8 @@ pub struct Engine {
     orders: orders::Orders,
     /// What MOVE was told to do.
     moves: Vec<moving::Task>,
+    /// What the MOVEs of other nodes have asked for.
+    shipments: Vec<moving::Shipment>,
     /// What REPLAY was told to do, and the number of the last task.
     replays: Vec<replay::Task>,
     last_replay: u64,
@@ -219,6 +226,8 @@ impl Engine {
             end_waits: EndWaits::default(),
             searches: Searches::default(),
             schedules: Schedules::default(),
+            grouping: groups::Grouping::default(),
+            subscriptions: subscriptions::Subscriptions::default(),
             asking: BTreeSet::new(),
             meeting_points: MeetingPoints::default(),
             recently_removed: RecentlyRemoved::new(table_seed),
@@ -227,6 +236,7 @@ impl Engine {
             questions: global::Questions::default(),
             orders: orders::Orders::default(),
             moves: Vec::new(),
+            shipments: Vec::new(),
             replays: Vec::new(),
             last_replay: 0,
             readings: kept::Readings::default(),
@@ -359,6 +369,7 @@ impl Engine {
             Request::DelJob { ids } => self.delete_jobs(ids, out),
             Request::Enqueue { ids } => self.enqueue_jobs(ids, Cause::Command, out),
             Request::Nack { ids, failure } => self.nack_jobs(ids, failure, out),
+            Request::Fenced(request) => self.fenced(&request, out),
             Request::Dequeue { ids } => self.dequeue_jobs(ids),
             Request::Working { id, lease } => self.working(id, lease, out),
             Request::Show { id, worker: false } => self.show(id),
@@ -378,7 +389,7 @@ impl Engine {
             Request::AskPiece(asked) => return self.ask_piece(&asked, out),
             Request::Order { order, search } => return self.order(client, order, &search, out),
             Request::Move { from, what } => self.move_jobs(from, &what, out),
-            Request::QPurge { queue } => self.purge(queue, out),
+            Request::QPurge { queue, filter } => self.purge(queue, filter.as_deref(), out),
             Request::Cancel { ids } => self.cancel_jobs(ids, out),
             Request::Hello => self.hello(),
             Request::Cluster(request) => return self.cluster(client, request, out),
@@ -412,6 +423,7 @@ impl Engine {
         self.recently_removed.clear();
         self.cancelled.clear();
         self.traces.clear();
+        self.grouping.clear();
         self.purge_cursor = None;
         self.moves.clear();
         self.replays.clear();

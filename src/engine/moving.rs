@@ -4,7 +4,11 @@
 //! client waited here. A job that is moved becomes a new one, which takes its place (`successor.rs`). So a move that was
 //! interrupted can be repeated: what was moved halfway ends in the same new job.
 //!
+//! With a filter each node looks through its jobs (`moving/matches.rs`), and the other nodes send only the jobs that match.
+//!
 //! A job that may be delivered only once ends first: rather lost than done twice.
+
+mod matches;
 
 use super::Engine;
 use super::effect::Effects;
@@ -17,6 +21,9 @@ use super::successor::{HAND_OVER, Successor};
 use crate::bus::{Counts, MAX_JOBS, Message};
 use crate::types::extras::{DEAD_LETTER, LAST_ERROR, Pairs};
 use crate::types::{Derivation, EndReason, Extras, Millis, NodeSet, UnixMillis};
+
+use matches::Matches;
+pub(super) use matches::Shipment;
 
 /// How often jobs are moved, and how many at a time if no rate is given: 10,000 a second.
 const TURN: Millis = Millis(10);
@@ -38,6 +45,8 @@ pub(super) struct Task {
     from: Box<[u8]>,
     /// `None`: each job goes back to where it comes from.
     to: Option<Box<[u8]>>,
+    /// The search for the jobs that the filter lets pass, if there is a filter.
+    matches: Option<Matches>,
     left: u64,
     /// Jobs per second; 0 is as fast as it goes.
     rate: u64,
@@ -52,7 +61,7 @@ impl Engine {
     pub(super) fn move_jobs(&mut self, from: &[u8], request: &MoveJobs<'_>, out: &mut Effects) -> Reply {
         let known = self.moves.iter().position(|task| *task.from == *from);
         match (request, known) {
-            (MoveJobs::Start { to, count, rate }, _) => {
+            (MoveJobs::Start { to, count, rate, filter }, _) => {
                 if known.is_some_and(|at| self.moves[at].is_running) {
                     return Reply::Refused(Refusal::IsMoving);
                 }
@@ -66,6 +75,7 @@ impl Engine {
                 self.moves.push(Task {
                     from: from.into(),
                     to: to.map(Into::into),
+                    matches: filter.as_deref().cloned().map(Matches::new),
                     left: *count,
                     rate: *rate,
                     moved: 0,
@@ -132,21 +142,33 @@ impl Engine {
     }
 
     /// The first job that waits in the queue and has somewhere to go.
-    fn next_to_move(&self, task: &Task) -> Option<JobIndex> {
-        let (_, queue) = self.queues.find_queue(&task.from)?;
-        let mut jobs = queue.iter(&self.jobs).take(MOST_PASSED_OVER);
-        jobs.find(|job| {
+    fn next_to_move(&self, task: &mut Task) -> Option<JobIndex> {
+        let has_somewhere_to_go = |job: &JobIndex| {
             let origin = origin_of(self.jobs.extras(&self.jobs[*job]));
             task.to.is_some() || origin.is_some_and(|origin| origin != &*task.from)
-        })
+        };
+        if let Some(matches) = &mut task.matches {
+            return std::iter::from_fn(|| matches.next(self, &task.from)).find(has_somewhere_to_go);
+        }
+        let (_, queue) = self.queues.find_queue(&task.from)?;
+        queue.iter(&self.jobs).take(MOST_PASSED_OVER).find(has_somewhere_to_go)
     }
 
-    /// Nothing waits here: other nodes may have more.
+    /// No job is at hand: the search goes on, or other nodes may have more.
     fn ask_for_more_to_move(&mut self, task: &mut Task, out: &mut Effects) {
+        if task.matches.as_ref().is_some_and(Matches::is_searching) {
+            task.next_at = self.now + matches::PAUSE;
+            // The other nodes need about as long for their searches, so this time does not count as waiting for them.
+            task.last_job_at += matches::PAUSE;
+            return;
+        }
         task.is_running = !self.nodes.is_alone() && self.now.since(task.last_job_at) < DONE_AFTER;
         if task.is_running {
-            task.next_at = self.now + ASK_EVERY;
-            let message = Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS };
+            let (message, pause) = match &mut task.matches {
+                Some(matches) => (matches.begin_again(&task.from), matches::ASK_EVERY),
+                None => (Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS }, ASK_EVERY),
+            };
+            task.next_at = self.now + pause;
             self.send_all(self.nodes.members(), &message, out);
         }
     }

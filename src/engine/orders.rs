@@ -88,19 +88,23 @@ impl Engine {
         search: &JobSearch<'_>,
         out: &mut Effects,
     ) {
-        self.orders.last_number += 1;
-        let number = self.orders.last_number;
-        let others = self.able_to_tell();
-        let message =
-            Message::Order { number, ends: order == Order::End, search: Box::new(search.to_static()) };
-        self.send_all(others, &message, out);
         self.orders.customers.push(Customer {
             client,
-            number,
-            waits_for: others.union(NodeSet::only(NodeIndex::MYSELF)),
+            number: self.orders.last_number + 1,
+            waits_for: self.able_to_tell().union(NodeSet::only(NodeIndex::MYSELF)),
             done: 0,
             until: self.now + PATIENCE,
         });
+        self.order_all_nodes(order, search, out);
+    }
+
+    /// Gives the next order to all nodes that can be reached, this one included.
+    pub(super) fn order_all_nodes(&mut self, order: Order, search: &JobSearch<'_>, out: &mut Effects) {
+        self.orders.last_number += 1;
+        let number = self.orders.last_number;
+        let message =
+            Message::Order { number, ends: order == Order::End, search: Box::new(search.to_static()) };
+        self.send_all(self.able_to_tell(), &message, out);
         self.take_order(NodeIndex::MYSELF, number, order, search, out);
     }
 

@@ -93,7 +93,7 @@ impl Engine {
             if let Some((id, queue)) = self.queues.slot(slot)
                 && self.queues.name(id).starts_with(prefix)
             {
-                let first = queue.oldest(&self.jobs).filter(|_| queue.has_next());
+                let first = queue.oldest(&self.jobs).filter(|_| queue.may_go() > 0);
                 found.push((first.map_or(Ctime(u64::MAX), |job| self.jobs[job].ctime), id));
             }
         }
@@ -125,7 +125,7 @@ impl Engine {
     /// ASKNAMES: a client of another node wants jobs of such queues.
     pub(super) fn ask_names(&mut self, sender: NodeIndex, prefix: &[u8], out: &mut Effects) {
         let queues = self.queues_like(prefix).into_iter();
-        let queues = queues.filter(|id| self.queues.queue(*id).is_some_and(|queue| queue.has_next()));
+        let queues = queues.filter(|id| self.queues.queue(*id).is_some_and(|queue| queue.may_go() > 0));
         let names: Vec<Box<[u8]>> = queues.take(MOST_QUEUES).map(|id| self.queues.name(id).into()).collect();
         if !names.is_empty() {
             let prefix = prefix.to_vec().into();

@@ -242,7 +242,9 @@ impl Engine {
                 next = FIRST_TRACE | place >> 2;
                 break;
             }
-            if !search.text.is_empty() && !contains(trace.extras.bytes(), &search.text) {
+            if !trace.is_of_job()
+                || (!search.text.is_empty() && !contains(trace.extras.bytes(), &search.text))
+            {
                 continue;
             }
             matches += 1;

@@ -14,8 +14,9 @@ use super::job::{self, JobFlags, JobIndex};
 use super::life::{Cause, Draft, Due, Then};
 use super::persist::Change;
 use super::request::Replication;
+use crate::bus::Message;
 use crate::types::extras::{ATTRIBUTES, PREPARED, set_attribute};
-use crate::types::{Derivation, EndReason, Millis, Span32, UnixMillis};
+use crate::types::{ArgList, Derivation, EndReason, JobId, Millis, Span32, UnixMillis};
 
 /// How often is asked before a prepared job is given up.
 const MOST_QUESTIONS: u32 = 15;
@@ -76,6 +77,28 @@ impl Engine {
             self.ask_about(index, question, out);
         }
         true
+    }
+
+    /// ENQUEUE names jobs that this node does not hold. They may be prepared, and whoever answers a question may be at any node.
+    pub(super) fn commit_elsewhere(&mut self, ids: ArgList<'_>, out: &mut Effects) {
+        let jobs: Vec<JobId> =
+            ids.iter().filter_map(|text| JobId::parse(text).ok()).filter(|id| !self.remembers(id)).collect();
+        if !jobs.is_empty() {
+            self.send_all(self.able_to_tell(), &Message::Commit { jobs }, out);
+        }
+    }
+
+    /// COMMIT: one holder of each prepared job queues it, and so tells the others.
+    pub(super) fn commit_message(&mut self, jobs: &[JobId], out: &mut Effects) {
+        for id in jobs {
+            let Some(index) = self.jobs.find(id) else { continue };
+            let job = &self.jobs[index];
+            if self.jobs.extras(job).get(PREPARED).is_some()
+                && self.is_first_of(job.confirmed.intersection(self.able_to_tell()), *id)
+            {
+                self.queue(index, Cause::Command, out);
+            }
+        }
     }
 
     /// The producer's change holds, so the job does.

@@ -2,7 +2,8 @@
 //!
 //! QPURGE sets a time in the policy of the queue: jobs that were created until then are over. So it reaches all nodes, those too
 //! that are away or join later, and a job cannot come back with any of them. Each node removes its own records. The jobs that
-//! wait go at once; those that are delayed, or with workers, by a pass over all jobs.
+//! wait go at once; those that are delayed, or with workers, by a pass over all jobs. With WHERE the time has a field of
+//! its own, whose name ends with the filter.
 //!
 //! CANCEL is an acknowledgement with another reason: it goes the same way to all nodes that may hold the job. Workers learn
 //! of both from the reply to WORKING.
@@ -11,41 +12,83 @@ use super::Engine;
 use super::effect::{Effects, Outgoing};
 use super::job::{Job, JobIndex, QueueId};
 use super::persist::Hold;
-use super::policy::PolicyField;
+use super::policy::{Policy, PolicyField};
 use super::reply::{Refusal, Reply};
 use super::request::JobState;
 use crate::bus::{Features, Message, Notice};
-use crate::types::{ArgList, Ctime, EndReason, JobId, Millis, NodeIndex, NodeSet, PolicyRow, UnixMillis};
+use crate::types::value::Value as _;
+use crate::types::{
+    ArgList, Ctime, EndReason, Filter, JobId, JobImage, Millis, NodeIndex, NodeSet, PolicyRow, UnixMillis,
+};
 
 /// How many slots of the job table one call looks at: some 50 µs.
 const SLOTS: usize = 1024;
 
 /// Whether a purge until then ends a job that was created at this time; 0 is no purge.
-pub(super) fn was_purged(created: Ctime, purged_until: UnixMillis) -> bool {
+fn was_purged(created: Ctime, purged_until: UnixMillis) -> bool {
     purged_until > UnixMillis(0) && created.millis() <= purged_until
+}
+
+/// What the name of a field begins with that holds the time of a purge with a filter.
+const PURGED_WHERE: &[u8] = b"purged-until where ";
+
+/// Whether a field holds the time of a purge, with a filter or without.
+pub(super) fn is_of_purge(field: &[u8]) -> bool {
+    field.starts_with(PolicyField::PurgedUntil.name().as_bytes())
+}
+
+/// A QPURGE with a filter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Purge {
+    filter: Filter,
+    until: UnixMillis,
+}
+
+impl Purge {
+    /// The purge that a field of a queue's policy says.
+    pub(super) fn read(field: &[u8], value: &[u8]) -> Option<Purge> {
+        let filter = Filter::parse(field.strip_prefix(PURGED_WHERE)?).ok()?;
+        Some(Purge { filter, until: UnixMillis::parse(&[value]).ok()? })
+    }
+}
+
+impl Policy {
+    /// Whether a purge has ended a job that was created at this time. `passes` tells whether a filter lets the job pass.
+    #[inline]
+    pub(super) fn has_purged(&self, created: Ctime, passes: impl Fn(&Filter) -> bool) -> bool {
+        was_purged(created, self.purged_until)
+            || self.purges.iter().any(|purge| was_purged(created, purge.until) && passes(&purge.filter))
+    }
+
+    /// The time of the last purge; 0 if there was none.
+    pub(super) fn last_purge(&self) -> UnixMillis {
+        self.purges.iter().map(|purge| purge.until).fold(self.purged_until, UnixMillis::max)
+    }
 }
 
 impl Engine {
     /// QPURGE: ends all jobs of a queue, or of all whose names begin so, that exist now.
-    pub(super) fn purge(&mut self, queue: &[u8], out: &mut Effects) -> Reply {
+    pub(super) fn purge(&mut self, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) -> Reply {
         // This node may have given its last jobs a time that is still to come.
         let until = self.now.max(self.last_ctime.millis());
         let value: Box<[u8]> = until.0.to_string().into_bytes().into();
-        let field = PolicyField::PurgedUntil;
-        if !self.queues.policies.has_room(queue, &[(field, value.clone())]) {
+        let field: Box<[u8]> = match filter {
+            Some(filter) => [PURGED_WHERE, filter.text()].concat().into(),
+            None => PolicyField::PurgedUntil.name().as_bytes().into(),
+        };
+        if !self.queues.policies.has_room_for(queue.len() + field.len() + value.len()) {
             return Reply::Refused(Refusal::PoliciesFull);
         }
         self.hold_replies(Hold::Policy);
-        self.change_policy(queue, vec![(field.name().as_bytes().into(), Some(value))], out);
+        self.change_policy(queue, vec![(field, Some(value))], out);
         self.store_policies(out);
         Reply::Ok
     }
 
     /// These values were set, here or elsewhere: ends the jobs that they purge.
     pub(super) fn purge_what_was_told(&mut self, rows: &[PolicyRow], out: &mut Effects) {
-        let field = PolicyField::PurgedUntil.name().as_bytes();
-        for row in rows.iter().filter(|row| *row.field == *field) {
-            self.date_jobs_after(self.queues.policies.told(&row.queue).purged_until);
+        for row in rows.iter().filter(|row| is_of_purge(&row.field)) {
+            self.date_jobs_after(self.queues.policies.told(&row.queue).last_purge());
             self.purge_cursor = Some(0);
             self.work_by(self.now);
             match row.queue.strip_suffix(b"*") {
@@ -70,11 +113,14 @@ impl Engine {
         }
     }
 
-    /// Ends the jobs that wait in a queue and were purged. They are the oldest ones.
+    /// Ends the jobs that wait in a queue and were purged. They are among the oldest ones.
     fn purge_waiting(&mut self, name: QueueId, out: &mut Effects) {
         let Some(queue) = self.queues.queue(name) else { return };
-        for index in queue.oldest_while(&self.jobs, |job| self.is_purged(job)) {
-            self.end_purged(index, out);
+        let until = queue.policy.last_purge();
+        for index in queue.oldest_while(&self.jobs, |job| was_purged(job.ctime, until)) {
+            if self.is_purged(&self.jobs[index]) {
+                self.end_purged(index, out);
+            }
         }
     }
 
@@ -90,7 +136,10 @@ impl Engine {
         });
         self.purge_cursor = Some(next).filter(|next| *next > 0);
         for index in purged {
-            self.end_purged(index, out);
+            // Jobs that wait for their copies together end together.
+            if self.jobs.get(index).is_some() {
+                self.end_purged(index, out);
+            }
         }
     }
 
@@ -99,7 +148,13 @@ impl Engine {
         if job.queue == QueueId::NONE || job.state == JobState::Acked {
             return false;
         }
-        was_purged(job.ctime, self.queues.purged_until(job.queue))
+        self.policy(job.queue).has_purged(job.ctime, |filter| filter.admits(self.jobs.extras(job)))
+    }
+
+    /// The same for a job that comes from another node or from the file. `name` is that of its queue, if it was found.
+    #[inline]
+    pub(super) fn is_image_purged(&self, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+        self.policy_by_name(name, &image.queue).has_purged(image.ctime, |filter| filter.admits(&image.extras))
     }
 
     /// Removes the record of a job. The other holders do the same for themselves, but for those that know of no purge.

@@ -5,26 +5,31 @@
 
 mod chunks;
 mod discipline;
+mod groups;
 mod lanes;
 mod room;
+mod rules;
 
 use std::iter;
 
 use super::blocking::Line;
 use super::federation::Traffic;
 use super::job::{Job, JobIndex};
-use super::job_table::JobTable;
+use super::job_table::{GroupId, JobTable};
 use super::permits::Limiter;
 use super::policy::QueuePolicy;
 use super::reply::{Moved, Refusal};
 use super::request::PauseState;
-use crate::types::extras::PRIORITY;
-use crate::types::{Comings, EndReason, Ended, UnixMillis};
-use discipline::{Discipline, Rules};
+use crate::types::extras::{PLACE, PRIORITY};
+use crate::types::{Comings, EndReason, Ended, Holdups, UnixMillis};
+use discipline::Discipline;
 use lanes::Lanes;
+use rules::Rules;
 
-pub(super) use discipline::{Order, Taker};
+pub(super) use discipline::Taker;
+pub(super) use groups::{Head, Stage};
 pub(super) use room::Overflow;
+pub(super) use rules::Order;
 
 /// A queue in use.
 ///
@@ -34,7 +39,7 @@ pub(super) use room::Overflow;
 pub(super) struct Queue {
     /// The jobs of a plain queue.
     lanes: Lanes,
-    /// Holds the jobs instead, if some have a priority or the queue was told which is next.
+    /// Holds the jobs instead, if some have a priority or a group, or the queue was told which is next.
     discipline: Option<Box<Discipline>>,
     pub(super) jobs_in: u64,
     pub(super) jobs_out: u64,
@@ -185,9 +190,63 @@ impl Queue {
         match self.len() {
             0 => "none",
             _ if self.policy.pause.output => "pause",
-            _ if self.lacks_permit() && !self.line.is_empty() => "limits",
+            _ if self.may_go() == 0 => "groups",
+            _ if self.holdups().over_limits > 0 => "limits",
             _ => "none",
         }
+    }
+
+    /// The same in numbers.
+    pub(super) fn holdups(&self) -> Holdups {
+        self.discipline.as_ref().map_or(Holdups::default(), |discipline| Holdups {
+            groups: discipline.groups.count() as u64,
+            behind_groups: discipline.behind_groups() as u64,
+            over_limits: if self.lacks_permit() && !self.line.is_empty() { self.may_go() as u64 } else { 0 },
+        })
+    }
+
+    /// Whether jobs of groups wait.
+    #[inline]
+    pub(super) fn has_groups(&self) -> bool {
+        self.discipline.as_ref().is_some_and(|discipline| discipline.groups.count() > 0)
+    }
+
+    /// About how many jobs the nodes vote at the moment.
+    pub(super) fn open_votes(&self) -> u32 {
+        self.discipline.as_ref().map_or(0, |discipline| discipline.groups.asked() as u32)
+    }
+
+    /// The job about which the nodes should vote next, for the clients that wait and so many others.
+    pub(super) fn next_to_vote_on(&self, others: usize) -> Option<JobIndex> {
+        self.discipline.as_ref()?.next_to_vote_on(self.line.len() as usize + others)
+    }
+
+    /// The job that would be next, if its vote is too old.
+    pub(super) fn lapsed_grant(&self, now: UnixMillis) -> Option<JobIndex> {
+        let (job, until) = self.discipline.as_ref()?.groups.first_granted()?;
+        (until <= now).then_some(job)
+    }
+
+    /// The first waiting job of a group.
+    pub(super) fn head_of(&self, group: GroupId) -> Option<Head> {
+        self.discipline.as_ref()?.groups.head(group)
+    }
+
+    /// Takes the first waiting job of a group to another stage.
+    pub(super) fn set_stage(&mut self, head: Head, stage: Stage, jobs: &JobTable) {
+        self.discipline.iter_mut().for_each(|discipline| discipline.set_stage(head, stage, jobs));
+    }
+
+    /// Jobs of a group have come or ended outside of this queue.
+    pub(super) fn follow_group(&mut self, group: GroupId, jobs: &JobTable) {
+        self.discipline.iter_mut().for_each(|discipline| discipline.follow_group(group, jobs));
+    }
+
+    /// Whether a worker waits, or has asked for a job since the last call. Only queues with `idle-delete` are sure to notice.
+    pub(super) fn take_sign_of_workers(&mut self) -> bool {
+        let was_asked =
+            self.discipline.as_mut().is_some_and(|discipline| std::mem::take(&mut discipline.was_asked));
+        was_asked || !self.line.is_empty()
     }
 
     /// Whether a job waits that a worker could have with a permit.
@@ -238,7 +297,7 @@ impl Queue {
     #[inline(never)]
     fn push_by_priority(&mut self, jobs: &mut JobTable, job: JobIndex) -> bool {
         let extras = jobs.extras(&jobs[job]);
-        let is_plain = extras.get(PRIORITY).is_none();
+        let is_plain = extras.get(PRIORITY).is_none() && extras.get(PLACE).is_none();
         if is_plain && self.discipline.as_ref().is_some_and(|discipline| discipline.is_needless()) {
             self.discipline = None;
         }
@@ -259,7 +318,7 @@ impl Queue {
     ) -> Option<JobIndex> {
         let job = match &mut self.discipline {
             None => self.lanes.pop_first(jobs)?,
-            Some(discipline) => discipline.take_next(jobs, taker)?,
+            Some(discipline) => discipline.take_next(jobs, now, taker)?,
         };
         self.jobs_out += 1;
         self.last_access = now;

@@ -210,14 +210,6 @@ impl QueueTable {
         self.queue(id).map_or_else(|| self.policies.told(self.name(id)), |queue| queue.policy.clone())
     }
 
-    /// The jobs of the queue that were created until then are over.
-    pub(super) fn purged_until(&self, id: QueueId) -> UnixMillis {
-        match self.queue(id) {
-            Some(queue) => queue.policy.purged_until,
-            None => self.policies.told(self.name(id)).purged_until,
-        }
-    }
-
     /// The policies have changed: the queue learns what it is told now.
     pub(super) fn follow_policy(&mut self, id: QueueId, jobs: &JobTable) {
         let policy = self.policies.resolve(entry(&self.entries, id).name.bytes());

@@ -13,7 +13,6 @@ use super::life::{Due, Then};
 use super::memory::MemoryLevel;
 use super::pending::Waiting;
 use super::persist::{Change, Hold};
-use super::purge::was_purged;
 use super::reply::Refusal;
 use super::request::{JobState, Replication};
 use crate::bus::{Features, Notice};
@@ -91,9 +90,12 @@ impl Engine {
         self.begin_copying(index, waiting, out);
     }
 
-    fn begin_copying(&mut self, index: JobIndex, waiting: Waiting, out: &mut Effects) {
+    pub(super) fn begin_copying(&mut self, index: JobIndex, waiting: Waiting, out: &mut Effects) {
         self.await_copies(index);
         self.pending.insert(index, waiting);
+        if self.lacks_place(index) {
+            return self.wait_for_place(index, waiting);
+        }
         let job = &self.jobs[index];
         let wanted = u32::from(job.replicate).saturating_sub(job.holders.len());
         // The holders of the job from which this one follows are the first to be asked.
@@ -310,6 +312,9 @@ impl Engine {
             return;
         }
         let waiting = self.pending.of(index);
+        if self.lacks_place(index) {
+            return self.go_on_waiting_for_place(index, waiting, out);
+        }
         if let Then::Batch(batch) = waiting.then {
             self.hurry_batch(batch);
         }
@@ -453,7 +458,7 @@ impl Engine {
             return;
         }
         let (id, is_offer) = (image.id, self.can_offer(sender, image.flags));
-        if was_purged(image.ctime, self.policy_by_name(name, &image.queue).purged_until) {
+        if self.is_image_purged(&image, name) {
             return self.refuse_purged(sender, id, out);
         }
         match self.jobs.find(&id) {

@@ -8,7 +8,7 @@ use super::schedules::Schedule;
 use crate::bus::NodesConf;
 use crate::types::extras::ENDED;
 use crate::types::{
-    Body, Comings, Ctime, Ended, Extras, JobId, Millis, NodeId, Piece, QueueFigures, UnixMillis,
+    Body, Comings, Ctime, Ended, Extras, Holdups, JobId, Millis, NodeId, Piece, QueueFigures, UnixMillis,
 };
 
 /// The answer to one request.
@@ -243,8 +243,10 @@ pub struct QueueDetails {
     pub comings: Comings,
     /// Jobs that came from other nodes, since workers waited here, and jobs that went there.
     pub moved: Moved,
-    /// What keeps its jobs from workers: `none`, `pause` or `limits`.
+    /// What keeps its jobs from workers: `none`, `pause`, `groups` or `limits`.
     pub held_by: &'static str,
+    /// How many groups have jobs in it.
+    pub groups: u64,
 }
 
 /// How many jobs of a queue have changed their node, since the queue came into being.
@@ -283,6 +285,8 @@ pub struct QueueFacts {
     pub ended: Ended,
     /// How many came for the first time, and how many came back.
     pub comings: Comings,
+    /// What keeps its jobs from workers.
+    pub holdups: Holdups,
 }
 
 /// A node as HELLO shows it.
@@ -369,6 +373,12 @@ pub enum Refusal {
     PoliciesFull,
     /// ADDJOB with RETRY 0 to a topic.
     TopicAtMostOnce,
+    /// GROUP with RETRY 0 or ASYNC.
+    GroupUnconfirmed,
+    /// GROUP in a strict queue, while most nodes are out of reach.
+    NoMajority,
+    /// The worker's token is not the job's last one.
+    Stale,
     /// QBIND: the topic has as many bindings as it can, or there is no room for more values.
     TooManyBindings,
     /// This node is leaving and has no job.

@@ -1,11 +1,13 @@
 //! What a client may ask of the engine: typed, checked for form, not yet for sense.
 
+mod fenced;
 mod states;
 mod topics;
 
 use std::net::IpAddr;
 use std::num::{NonZeroU16, NonZeroU64};
 
+pub use fenced::{Fenced, FencedAct};
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{GetByPattern, ReadKept, ReplayJobs, TopicRequest};
 
@@ -32,6 +34,8 @@ pub enum Request<'a> {
     GetByPattern(Box<GetByPattern<'a>>),
     /// WAITJOB.
     WaitJob(WaitJob<'a>),
+    /// ACKJOB, NACK or WORKING with TOKEN.
+    Fenced(Box<Fenced<'a>>),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
     AckJob {
         /// The jobs.
@@ -145,6 +149,8 @@ pub enum Request<'a> {
     QPurge {
         /// The queue; with `*` at its end all whose names begin so.
         queue: &'a [u8],
+        /// Which jobs; all if there is none.
+        filter: Option<Box<Filter>>,
     },
     /// CANCEL: ends jobs that nobody is to work on any more, on all nodes.
     Cancel {
@@ -305,6 +311,8 @@ pub struct Failure<'a> {
 pub struct With {
     /// How often it was nacked and delivered.
     pub counters: bool,
+    /// The token of the delivery.
+    pub token: bool,
     /// Those of its extras that are for workers.
     pub extras: bool,
 }
@@ -396,7 +404,7 @@ pub enum Global<'a> {
 }
 
 /// What MOVE is told to do about a queue.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum MoveJobs<'a> {
     /// Begin.
     Start {
@@ -406,6 +414,8 @@ pub enum MoveJobs<'a> {
         count: u64,
         /// How many per second; 0 is as fast as it goes.
         rate: u64,
+        /// Which jobs; all if there is none.
+        filter: Option<Box<Filter>>,
     },
     /// Tell how far it is.
     State,

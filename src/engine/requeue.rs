@@ -138,6 +138,7 @@ impl Engine {
 
     /// ENQUEUE: how many of the jobs were queued.
     pub(super) fn enqueue_jobs(&mut self, ids: ArgList<'_>, cause: Cause, out: &mut Effects) -> Reply {
+        self.commit_elsewhere(ids, out);
         self.count_jobs(ids, |engine, index| engine.queue(index, cause, out))
     }
 
@@ -170,7 +171,8 @@ impl Engine {
             _ => {}
         }
         let seconds = lease.unwrap_or(job.retry.millis()).secs_ceil() as i64;
-        if job.state != JobState::WaitReplication {
+        // No worker can have a prepared job, and the other holders would take WORKING for its commit.
+        if job.state != JobState::WaitReplication && !self.stands_apart(index) {
             self.renew_lease(index, lease, out);
         }
         Reply::Int(seconds)

@@ -16,7 +16,6 @@ use super::Engine;
 use super::job::{Job, JobFlags, JobIndex, QueueId};
 use super::job_table::Place;
 use super::life::record_of;
-use super::purge::was_purged;
 use super::request::{JobState, PauseState};
 use crate::aof::{Acked, JobRecord, Record, Standing};
 use crate::types::{Ctime, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -94,8 +93,7 @@ impl Engine {
     fn restore_job(&mut self, record: JobRecord<'_>) {
         let JobRecord { image, requeue_at } = record;
         let name = self.queues.find(&image.queue);
-        let is_purged = was_purged(image.ctime, self.policy_by_name(name, &image.queue).purged_until);
-        if image.expires_at <= self.now || is_purged {
+        if image.expires_at <= self.now || self.is_image_purged(&image, name) {
             if let Some(index) = self.jobs.find(&image.id) {
                 self.drop_restored(index);
             }
@@ -236,6 +234,8 @@ impl Engine {
         for (_, index) in &queued {
             self.queue_again(*index);
         }
+        // The queues have seen the groups as they are now.
+        self.jobs.groups_mut().take_changed();
         self.pauses_were_restored();
         queued.len() as u64
     }

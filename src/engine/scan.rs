@@ -78,7 +78,7 @@ impl Engine {
         // What jobs have left that are over comes after the jobs. It does not tell the queue.
         if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
             let from = if request.cursor >= TRACES { request.cursor << 2 } else { 0 };
-            for (place, id, trace) in self.traces.from(from) {
+            for (place, id, trace) in self.traces.from(from).filter(|(.., trace)| trace.is_of_job()) {
                 if ids.len() + jobs.len() >= extent.elements {
                     cursor = TRACES | place >> 2;
                     break;

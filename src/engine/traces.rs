@@ -35,6 +35,13 @@ pub(super) struct Trace {
     pub(super) extras: Extras<'static>,
 }
 
+impl Trace {
+    /// Whether a job has left it. Strict groups leave traces too (`groups/voter.rs`), which no client sees.
+    pub(super) fn is_of_job(&self) -> bool {
+        self.extras.get(ENDED).is_some()
+    }
+}
+
 /// All traces that this node keeps.
 #[derive(Debug, Default)]
 pub(super) struct Traces {
@@ -214,10 +221,15 @@ impl Engine {
             more.set(RESULT, result);
             (until, extras) = (until.max(known.until), more);
         }
+        self.put_trace(id, until, extras);
+        self.end_waits.has_ended(id);
+    }
+
+    /// Keeps a trace, here and in the append-only file, in place of the one with its ID.
+    pub(super) fn put_trace(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
         self.log_trace(id, until, &extras);
         self.traces.insert(id, Trace { until, extras });
         self.work_by(until);
-        self.end_waits.has_ended(id);
     }
 
     /// Takes up a trace from the append-only file.

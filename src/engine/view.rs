@@ -58,6 +58,7 @@ impl Engine {
             oldest: self.oldest_in(queue),
             pause: queue.policy.pause,
             ended: queue.ended(),
+            holdups: queue.holdups(),
             comings: queue.comings(),
         }
     }

@@ -119,6 +119,13 @@ pub const ROWS: &[ExtraRow] = &[
         audience: Audience::Observers,
     },
     ExtraRow {
+        tag: GROUP,
+        name: "group",
+        kind: ExtraKind::Text,
+        max_len: MAX_GROUP,
+        audience: Audience::Observers,
+    },
+    ExtraRow {
         tag: TARGETS,
         name: "targets",
         kind: ExtraKind::Pairs,
@@ -136,6 +143,14 @@ pub const ROWS: &[ExtraRow] = &[
 
 /// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
 pub const PRIORITY: Tag = Tag(23);
+/// The name of the job's group.
+pub const GROUP: Tag = Tag(24);
+/// Most bytes of that name.
+pub const MAX_GROUP: usize = 1024;
+/// The job's place in its group, eight bytes: workers get the job with the lowest place first. No field of SHOW.
+pub const PLACE: Tag = Tag(25);
+/// The number of the last delivery of a grouped job, eight bytes. No field of SHOW.
+pub const TOKEN: Tag = Tag(26);
 /// Names and values that the producer gave.
 pub const ATTRIBUTES: Tag = Tag(1);
 /// How long the trace of the job stays when it is over.
@@ -267,7 +282,7 @@ impl<'a> Extras<'a> {
     /// A copy for a job that follows from this one, which keeps what is its alone: its key, and what holds it back.
     pub fn for_another_job(&self) -> Extras<'static> {
         let mut list = self.to_static();
-        for tag in [KEY, WINDOW, TARGETS, PREPARED] {
+        for tag in [KEY, WINDOW, TARGETS, PREPARED, TOKEN] {
             if list.get(tag).is_some() {
                 list.remove(tag);
             }
@@ -277,6 +292,12 @@ impl<'a> Extras<'a> {
 
     /// Gives a tag a value, instead of the one that it has.
     pub fn set(&mut self, tag: Tag, value: &[u8]) {
+        *self = self.with(tag, value);
+    }
+
+    /// A copy in which a tag has this value.
+    #[must_use]
+    pub fn with(&self, tag: Tag, value: &[u8]) -> Extras<'static> {
         let others = self.iter().filter(|(known, _)| *known != tag);
         let mut list = Vec::with_capacity(self.0.len() + HEAD_LEN + value.len());
         for (tag, value) in others.chain([(tag, value)]) {
@@ -284,7 +305,7 @@ impl<'a> Extras<'a> {
             list.extend_from_slice(&(value.len() as u32).to_le_bytes());
             list.extend_from_slice(value);
         }
-        self.0 = Cow::Owned(list);
+        Extras(Cow::Owned(list))
     }
 
     /// Those that this version knows, with their rows, in the order of [`ROWS`].

@@ -2,6 +2,17 @@
 
 use super::{EndReason, Ended, Millis};
 
+/// What keeps the waiting jobs of a queue from workers, beside a pause.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Holdups {
+    /// Groups with waiting jobs. A sum counts a group once for each node at which jobs of the group wait.
+    pub groups: u64,
+    /// Jobs that wait for their turn in their groups.
+    pub behind_groups: u64,
+    /// Jobs that `rate` or `in-flight` keeps from waiting workers.
+    pub over_limits: u64,
+}
+
 /// A queue of one node, or of several together, in numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueFigures {
@@ -31,12 +42,14 @@ pub struct QueueFigures {
     pub dead: u64,
     /// Dead letters among the jobs that it has itself. Known like those.
     pub letters: u64,
+    /// What keeps its jobs from workers.
+    pub holdups: Holdups,
     /// Jobs that have ended so far.
     pub ended: Ended,
 }
 
 /// How many numbers there are beside those of jobs that have ended.
-const OTHERS: usize = 12;
+const OTHERS: usize = 15;
 
 impl QueueFigures {
     /// How many numbers travel.
@@ -58,6 +71,9 @@ impl QueueFigures {
             self.retrying,
             self.dead,
             self.letters,
+            self.holdups.groups,
+            self.holdups.behind_groups,
+            self.holdups.over_limits,
         ];
         numbers[..OTHERS].copy_from_slice(&others);
         numbers[OTHERS..].iter_mut().zip(self.ended.iter()).for_each(|(number, (_, count))| *number = count);
@@ -67,7 +83,7 @@ impl QueueFigures {
     /// A queue with these numbers. Those that an older node does not tell are 0.
     pub fn new(name: Box<[u8]>, numbers: [u64; QueueFigures::NUMBERS]) -> QueueFigures {
         let [len, blocked, jobs_in, jobs_out, in_flight, oldest, paused_in, paused_out, rest @ ..] = numbers;
-        let [delayed, retrying, dead, letters, ended @ ..] = rest;
+        let [delayed, retrying, dead, letters, groups, behind_groups, over_limits, ended @ ..] = rest;
         let mut figures = QueueFigures {
             name,
             len,
@@ -82,6 +98,7 @@ impl QueueFigures {
             retrying,
             dead,
             letters,
+            holdups: Holdups { groups, behind_groups, over_limits },
             ended: Ended::default(),
         };
         EndReason::ALL.iter().zip(ended).for_each(|(reason, count)| figures.ended.set(*reason, count));

@@ -27,7 +27,7 @@ pub use counted::{counted, size_text};
 pub use derived_id::{Derivation, KeyMark};
 pub use ended::{Comings, EndReason, Ended};
 pub use extras::Extras;
-pub use figures::QueueFigures;
+pub use figures::{Holdups, QueueFigures};
 pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};

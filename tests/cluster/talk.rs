@@ -27,7 +27,9 @@ pub fn text_of(reply: &Reply, effects: &Effects) -> String {
 impl Net {
     /// A client connects to a node and sends a command; what it is answered is found with [`Net::answer`].
     pub fn tell(&mut self, place: Place, line: &str) -> ClientId {
-        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        // A last argument in quotes may have blanks.
+        let (plain, quoted) = line.strip_suffix('"').and_then(|line| line.split_once(" \"")).unzip();
+        let words: Vec<&[u8]> = plain.unwrap_or(line).split(' ').chain(quoted).map(str::as_bytes).collect();
         let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
         for word in &words {
             bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());

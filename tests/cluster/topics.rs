@@ -127,3 +127,55 @@ fn the_holders_of_a_prepared_job_ask_once_each_time_though_its_node_is_gone() {
         assert_eq!(net.take(1, "q"), Some(job));
     }
 }
+
+#[test]
+fn a_bound_queue_stays_while_a_worker_asks_any_node_or_a_node_is_away() {
+    let mut net = Net::cluster(3);
+    net.say(0, "QCONF SET screen.* idle-delete 1m");
+    net.say(0, "QBIND news screen.1");
+    for _ in 0..5 {
+        net.run(Millis(50_000));
+        assert_eq!(net.take(2, "screen.1"), None);
+    }
+    net.add_job(1, "ADDJOB news hello 1000");
+    net.freeze(2);
+    net.run(Millis(300_000));
+    assert!(net.say(0, "QBINDINGS").contains("screen.1"));
+    net.thaw(2);
+    net.run(Millis(180_000));
+    assert_eq!([0, 1, 2].map(|place| net.say(place, "QBINDINGS")), ["*0"; 3]);
+    assert_eq!(net.jobs(), 0);
+}
+
+#[test]
+fn a_prepared_job_is_committed_at_a_node_without_a_copy_and_not_by_working() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 2 RETRY 1 PREPARED 1h");
+    let other = net.states(&job).iter().position(|state| state == "-").expect("one node has no copy");
+    net.say(0, &format!("WORKING {job}"));
+    net.run(Millis(10_000));
+    assert_eq!(net.take(other, "q"), None);
+    net.say(other, &format!("ENQUEUE {job}"));
+    net.run(Millis(100));
+    assert_eq!(net.take(other, "q"), Some(job));
+    assert_eq!(net.take(other, "q"), None);
+}
+
+#[test]
+fn twenty_queues_get_each_message_once_at_whichever_moment_its_node_is_killed() {
+    for lives in 0..6 {
+        let mut net = Net::cluster(3);
+        (0..20).for_each(|queue| drop(net.say(0, &format!("QBIND news q{queue}"))));
+        net.add_job(0, "ADDJOB news before 1000 RETRY 5");
+        let client = net.tell(0, "ADDJOB news during 1000 RETRY 5");
+        net.run(Millis(lives));
+        let is_confirmed = net.answer(0, client).is_some();
+        net.kill(0);
+        net.add_job(1, "ADDJOB news after 1000 RETRY 5");
+        net.run(Millis(30_000));
+        let mut length =
+            |place, queue| net.say(place, &format!("QLEN q{queue}"))[1..].parse::<u32>().expect("a number");
+        let jobs: Vec<u32> = (0..20).map(|queue| length(1, queue) + length(2, queue)).collect();
+        assert!(jobs == [3; 20] || (!is_confirmed && jobs == [2; 20]), "killed after {lives} ms: {jobs:?}");
+    }
+}

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 
 use disque::bus::{
-    Counts, Features, Gossip, Header, KeyAnswer, KeyStage, MAX_JOBS, Matching, Message, NodeFlags, Notice,
-    Sibling, Totals,
+    Ballot, Counts, Features, Gossip, GroupWord, Header, KeyAnswer, KeyStage, MAX_JOBS, Matching, Message,
+    Motion, NodeFlags, Notice, Sibling, Totals, Verdict,
 };
 use disque::types::extras::Tag;
 use disque::types::{
@@ -137,6 +137,8 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
             Message::AskKey { key: KeyMark(key), question, job, adds }
         }),
         1 => key_is,
+        2 => group_word().prop_map(|word| Message::Group(Box::new(word))),
+        1 => (bytes(), bytes()).prop_map(|(queue, filter)| Message::NeedMatches { queue: queue.into(), filter: filter.into() }),
         1 => bytes().prop_map(|prefix| Message::AskNames { prefix: prefix.into() }),
         1 => (bytes(), vec(bytes(), 0..4)).prop_map(|(prefix, names)| {
             Message::Names { prefix: prefix.into(), names: names.into_iter().map(Into::into).collect() }
@@ -148,7 +150,35 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
         1 => (any::<(u64, bool)>(), vec((job_id(), bytes()), 0..5))
             .prop_map(|((question, whole), jobs)| Message::Kept { question, whole, jobs }),
         1 => repl_jobs,
+        1 => vec(job_id(), 0..5).prop_map(|jobs| Message::Commit { jobs }),
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::GotJobs { jobs }),
+    ]
+}
+
+fn group_word() -> impl Strategy<Value = GroupWord> {
+    let motion = (bytes(), bytes(), job_id(), any::<(u64, u64, u16, u64)>()).prop_map(
+        |(queue, group, job, numbers)| {
+            let (place, token, in_flight, remember) = numbers;
+            Motion {
+                queue: queue.into(),
+                group: group.into(),
+                job,
+                place,
+                token,
+                in_flight,
+                remember: Millis(remember),
+            }
+        },
+    );
+    let ballot = (any::<(u64, u64)>(), 0..Verdict::ALL.len(), vec(job_id(), 0..3)).prop_map(
+        |((token, clock), verdict, ahead)| Ballot { token, clock, verdict: Verdict::ALL[verdict], ahead },
+    );
+    prop_oneof![
+        any::<u64>().prop_map(|question| GroupWord::AskClock { question }),
+        any::<(u64, u64)>().prop_map(|(question, clock)| GroupWord::Clock { question, clock }),
+        motion.prop_map(GroupWord::AskTurn),
+        ballot.prop_map(GroupWord::Turn),
+        any::<u64>().prop_map(|token| GroupWord::AskAgain { token }),
     ]
 }
 

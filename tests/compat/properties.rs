@@ -91,6 +91,9 @@ pub fn assert_sound(frame_bytes: &[u8]) {
                 | Message::Piece { .. }
                 | Message::Order { .. }
                 | Message::OrderDone { .. }
+                | Message::Group(_)
+                | Message::Commit { .. }
+                | Message::NeedMatches { .. }
         );
         if !is_ours {
             let told_rc1 = rc1_frame(&header, &message, NOW);

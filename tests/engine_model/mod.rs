@@ -354,7 +354,7 @@ fn ask_engine(engine: &mut Engine, now: UnixMillis, client: ClientId, ask: &Ask,
                 queues,
                 count: get.count,
                 wait: get.wait,
-                with: With { counters: get.counters, extras: false },
+                with: With { counters: get.counters, token: false, extras: false },
             }))
         }),
         Ask::List(command, ids) => with_list(ids, |ids| run(list_request(*command, ids))),

@@ -44,6 +44,21 @@ fn pair() -> (Server, Server) {
     (one, two)
 }
 
+#[test]
+fn an_urgent_group_goes_first_and_its_late_worker_is_fenced() {
+    let server = Server::start(&[]);
+    let mut client = client(&server);
+    client.add_job("q", "plain").expect("it is added");
+    let id =
+        client.add_job_with("q", "urgent", &AddOptions::new().group("g").priority(1)).expect("it is added");
+    let late = client.get_jobs(&["q"], no_wait().tokens()).expect("an answer").remove(0);
+    client.nack(&[id]).expect("an answer");
+    let again = client.get_jobs(&["q"], no_wait().tokens()).expect("an answer").remove(0);
+    assert_eq!([late.id, again.id], [id, id]);
+    assert!(matches!(client.ack_fenced(&late), Err(Error::Refused { code, .. }) if &*code == "STALE"));
+    client.ack_fenced(&again).expect("its token is the last one");
+}
+
 trait Refreshed {
     fn refreshed(self) -> Client;
     fn sees_one_good_node(&mut self) -> bool;
@@ -77,6 +92,7 @@ fn a_job_is_added_fetched_looked_at_given_back_and_acknowledged() {
         nacks: 0,
         additional_deliveries: 0,
         attributes: Vec::new(),
+        token: 0,
     };
     assert_eq!(client.peek("q", 1).expect("QPEEK"), std::slice::from_ref(&expected));
     assert_eq!(client.get_jobs(&["none", "q"], no_wait()).expect("GETJOB"), [expected]);

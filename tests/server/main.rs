@@ -28,6 +28,7 @@ mod clients;
 mod cluster;
 mod crowd;
 mod emails;
+mod groups;
 mod guard;
 mod harm;
 mod http;

@@ -2,7 +2,7 @@
 
 use super::text::Samples;
 use super::{Metric, MetricKind, family};
-use crate::types::{Comings, Ended, Millis};
+use crate::types::{Comings, Ended, Holdups, Millis};
 
 /// What the metrics of a queue are made of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct QueueMetrics<'a> {
     pub ended: Ended,
     /// How many came for the first time, and how many came back.
     pub comings: Comings,
+    /// What keeps its jobs from workers.
+    pub holdups: Holdups,
 }
 
 impl QueueMetrics<'_> {
@@ -50,6 +52,9 @@ impl QueueMetrics<'_> {
         self.paused_out += other.paused_out;
         self.ended.add(&other.ended);
         self.comings.add(&other.comings);
+        self.holdups.groups += other.holdups.groups;
+        self.holdups.behind_groups += other.holdups.behind_groups;
+        self.holdups.over_limits += other.holdups.over_limits;
     }
 }
 
@@ -66,7 +71,7 @@ pub(super) struct Family {
     pub(super) samples: fn(&QueueMetrics<'_>, (&str, &str), &mut Samples<'_>),
 }
 
-pub(super) const FAMILIES: [Family; 12] = [
+pub(super) const FAMILIES: [Family; 14] = [
     family!(Gauge "disque_queue_jobs" ["queue,rest"]
         "Jobs that wait in the queue on this node. Queues beyond http-metrics-queues are summed under rest=yes.",
         |queue, label, out| out.labelled(&[label], queue.jobs)),
@@ -74,6 +79,16 @@ pub(super) const FAMILIES: [Family; 12] = [
         "Jobs of the queue that workers got from this node and neither acknowledged nor gave back; \
          not told while the queue is forgotten for being idle.",
         |queue, label, out| out.labelled(&[label], queue.in_flight)),
+    family!(Gauge "disque_queue_groups" ["queue,rest"]
+        "Groups of which jobs wait in the queue on this node.",
+        |queue, label, out| out.labelled(&[label], queue.holdups.groups)),
+    family!(Gauge "disque_queue_jobs_held" ["queue,rest,reason"]
+    "Waiting jobs that no worker may have yet: earlier jobs of their groups are unfinished (groups), or rate or in-flight is \
+     reached (limits).",
+    |queue, label, out| {
+        out.labelled(&[label, ("reason", "groups")], queue.holdups.behind_groups);
+        out.labelled(&[label, ("reason", "limits")], queue.holdups.over_limits);
+    }),
     family!(Counter "disque_queue_jobs_in_total" ["queue,rest"]
         "Jobs that were put into the queue on this node, again ones included; anew when the queue was idle for long.",
         |queue, label, out| out.labelled(&[label], queue.jobs_in)),

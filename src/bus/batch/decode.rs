@@ -7,7 +7,7 @@ use super::super::header::HEADER_LEN;
 use super::super::message::{
     Counts, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, Totals, flag as frame_flag, kind,
 };
-use super::super::words::{KeyAnswer, KeyStage, Matching, Sibling};
+use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 use super::{FLAG_SHIFT, HAS_EXTRAS, JOB_MIN_LEN, KIND_MASK, flag};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{
@@ -163,6 +163,7 @@ impl<'a> Input<'a> {
             }
             kind::FIGURES => self.figures()?,
             kind::CANCELLED => Message::Cancelled { jobs: self.job_ids() },
+            kind::COMMIT => Message::Commit { jobs: self.job_ids() },
             kind::REPLJOBS => Message::ReplJobs { first: Box::new(self.job()?), others: self.siblings()? },
             kind::ASKKEPT => self.ask_kept()?,
             kind::KEPT => {
@@ -173,6 +174,11 @@ impl<'a> Input<'a> {
             kind::NAMES => self.names()?,
             kind::GOTJOBS => Message::GotJobs { jobs: self.job_ids() },
             kind::MATCH => return self.matching(),
+            kind::GROUP => return Ok(self.group_word()?.map(|word| Message::Group(Box::new(word)))),
+            kind::NEEDMATCHES => Message::NeedMatches {
+                queue: self.name("queue name")?.into(),
+                filter: self.name("filter")?.into(),
+            },
             kind::TRACE => {
                 let (job, left) = (self.job_id()?, Millis(self.number(u64::MAX)?));
                 Message::Trace { job, left, extras: self.extras()? }
@@ -211,6 +217,31 @@ impl<'a> Input<'a> {
             kind::PIECE => {
                 Message::Piece { question: self.number(u64::MAX)?, piece: Box::new(self.piece()?) }
             }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// None if only a later version knows the word.
+    fn group_word(&mut self) -> Taken<Option<GroupWord>> {
+        let ([word], number) = (self.array()?, self.number(u64::MAX)?);
+        Ok(Some(match word {
+            0 => GroupWord::AskClock { question: number },
+            1 => GroupWord::Clock { question: number, clock: self.number(u64::MAX)? },
+            2 => GroupWord::AskTurn(Motion {
+                token: number,
+                place: self.number(u64::MAX)?,
+                in_flight: self.number(u64::from(u16::MAX))? as u16,
+                remember: Millis(self.number(u64::MAX)?),
+                job: self.job_id()?,
+                queue: self.name("queue name")?.into(),
+                group: self.name("group")?.into(),
+            }),
+            3 => {
+                let (clock, [verdict]) = (self.number(u64::MAX)?, self.array()?);
+                let Some(&verdict) = Verdict::ALL.get(usize::from(verdict)) else { return Ok(None) };
+                GroupWord::Turn(Ballot { token: number, clock, verdict, ahead: self.job_ids() })
+            }
+            4 => GroupWord::AskAgain { token: number },
             _ => return Ok(None),
         }))
     }
@@ -336,6 +367,7 @@ impl<'a> Input<'a> {
             4 => Matching::Call { node, jobs, is_poll: flag },
             5 => Matching::Missing { node, jobs, is_poll: flag },
             6 => Matching::Nothing,
+            9 => Matching::InUse,
             7 => Matching::AskPermits {
                 round: self.number(u64::MAX)?,
                 received: self.number(u64::MAX)?,

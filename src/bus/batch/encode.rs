@@ -3,12 +3,13 @@
 use super::super::encode::{count_flags, pause_bits};
 use super::super::header::Features;
 use super::super::message::{MAX_JOBS, Message, Notice, Totals, flag as frame_flag, kind};
-use super::super::words::{KeyAnswer, KeyStage, Matching};
+use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
 use super::{FLAG_SHIFT, HAS_EXTRAS, JOB_FIXED_LEN, KIND_MASK, flag};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{Form, JobId, JobImage, JobSearch, NodeId, PolicyRow, QueueFigures, UnixMillis};
 
 /// Appends a message for a peer with these features; not one of those that only go as frames of their own.
+#[inline]
 pub(in crate::bus) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
         Message::Notice { job, notice } => encode_notice(*job, *notice, out),
@@ -16,6 +17,15 @@ pub(in crate::bus) fn encode(message: &Message<'_>, peer: Features, now: UnixMil
             out.push(head(kind::REPLJOB, u8::from(*no_reply) * frame_flag::NOREPLY));
             encode_job(job, peer, now, out);
         }
+        _ => encode_rare(message, peer, now, out),
+    }
+}
+
+/// The messages that not every job needs. A function of their own keeps the way of the others short.
+#[inline(never)]
+fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
+    match message {
+        Message::Notice { .. } | Message::ReplJob { .. } => encode(message, peer, now, out),
         Message::YourJobs { jobs } => encode_your_jobs(jobs, peer, now, out),
         Message::Fail { node } => {
             out.push(head(kind::FAIL, 0));
@@ -43,11 +53,16 @@ pub(in crate::bus) fn encode(message: &Message<'_>, peer: Features, now: UnixMil
             encode_job(job, peer, now, out);
         }
         Message::LostJobs => out.push(head(kind::LOSTJOBS, 0)),
-        Message::HeldBack { job, pause, totals } => put_with_length(kind::HELDBACK, out, |out| {
-            out.extend_from_slice(job.bytes());
-            put_number(pause.0, out);
-            put_totals(*totals, out);
-        }),
+        Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {
+            unreachable!("{} is not for batches", message.name())
+        }
+        _ => encode_about_queues(message, peer, now, out),
+    }
+}
+
+/// The messages with a length in front that are about whole queues, or about all jobs.
+fn encode_about_queues(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
+    match message {
         Message::PolicyDigests { digests } => put_with_length(kind::POLICYDIGESTS, out, |out| {
             digests.iter().for_each(|digest| out.extend_from_slice(&digest.to_le_bytes()));
         }),
@@ -87,15 +102,26 @@ pub(in crate::bus) fn encode(message: &Message<'_>, peer: Features, now: UnixMil
                 encode_job(&found.job, peer, now, out);
             }
         }),
-        Message::Cancelled { jobs } => put_with_length(kind::CANCELLED, out, |out| {
-            jobs.iter().for_each(|job| out.extend_from_slice(job.bytes()));
-        }),
+        Message::Cancelled { jobs } => put_job_ids(kind::CANCELLED, jobs, out),
+        Message::Commit { jobs } => put_job_ids(kind::COMMIT, jobs, out),
         Message::Policies { rows } => put_with_length(kind::POLICIES, out, |out| {
             rows.iter().for_each(|row| put_policy(row, out));
         }),
         Message::Match { queue, word } => {
             put_with_length(kind::MATCH, out, |out| encode_match(queue, *word, out));
         }
+        _ => encode_about_jobs(message, peer, now, out),
+    }
+}
+
+/// The other messages with a length in front.
+fn encode_about_jobs(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
+    match message {
+        Message::HeldBack { job, pause, totals } => put_with_length(kind::HELDBACK, out, |out| {
+            out.extend_from_slice(job.bytes());
+            put_number(pause.0, out);
+            put_totals(*totals, out);
+        }),
         Message::Trace { job, left, extras } => put_with_length(kind::TRACE, out, |out| {
             out.extend_from_slice(job.bytes());
             put_number(left.0, out);
@@ -130,8 +156,10 @@ pub(in crate::bus) fn encode(message: &Message<'_>, peer: Features, now: UnixMil
             put_name(prefix, out);
             names.iter().for_each(|name| put_name(name, out));
         }),
-        Message::GotJobs { jobs } => put_with_length(kind::GOTJOBS, out, |out| {
-            jobs.iter().for_each(|job| out.extend_from_slice(job.bytes()));
+        Message::GotJobs { jobs } => put_job_ids(kind::GOTJOBS, jobs, out),
+        Message::Group(word) => put_with_length(kind::GROUP, out, |out| put_group_word(word, out)),
+        Message::NeedMatches { queue, filter } => put_with_length(kind::NEEDMATCHES, out, |out| {
+            [queue, filter].into_iter().for_each(|text| put_name(text, out));
         }),
         Message::AskEnd { job } => {
             put_with_length(kind::ASKEND, out, |out| out.extend_from_slice(job.bytes()));
@@ -148,9 +176,7 @@ pub(in crate::bus) fn encode(message: &Message<'_>, peer: Features, now: UnixMil
             put_key_answer(*answer, out);
             job.iter().for_each(|job| encode_job(job, peer, now, out));
         }),
-        Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {
-            panic!("{} is not for batches", message.name())
-        }
+        _ => unreachable!("the callers encode {} themselves", message.name()),
     }
 }
 
@@ -223,6 +249,7 @@ fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
         Matching::Withdraw { jobs } => (1, jobs, false, NOBODY),
         Matching::Offer { jobs } => (2, jobs, false, NOBODY),
         Matching::Poll => (3, 0, false, NOBODY),
+        Matching::InUse => (9, 0, false, NOBODY),
         Matching::Call { node, jobs, is_poll } => (4, jobs, is_poll, node),
         Matching::Missing { node, jobs, is_poll } => (5, jobs, is_poll, node),
         Matching::Nothing => (6, 0, false, NOBODY),
@@ -241,6 +268,33 @@ fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
             [round, total].into_iter().for_each(|number| put_number(number, out));
         }
         _ => {}
+    }
+}
+
+/// A message that is a list of jobs.
+fn put_job_ids(kind: u16, jobs: &[JobId], out: &mut Vec<u8>) {
+    put_with_length(kind, out, |out| jobs.iter().for_each(|job| out.extend_from_slice(job.bytes())));
+}
+
+fn put_group_word(word: &GroupWord, out: &mut Vec<u8>) {
+    let mut begin = |word: u8, numbers: &[u64]| {
+        out.push(word);
+        numbers.iter().for_each(|number| put_number(*number, out));
+    };
+    match word {
+        GroupWord::AskClock { question } => begin(0, &[*question]),
+        GroupWord::Clock { question, clock } => begin(1, &[*question, *clock]),
+        GroupWord::AskTurn(Motion { queue, group, job, place, token, in_flight, remember }) => {
+            begin(2, &[*token, *place, u64::from(*in_flight), remember.0]);
+            out.extend_from_slice(job.bytes());
+            [queue, group].into_iter().for_each(|name| put_name(name, out));
+        }
+        GroupWord::Turn(Ballot { token, clock, verdict, ahead }) => {
+            begin(3, &[*token, *clock]);
+            out.push(*verdict as u8);
+            ahead.iter().for_each(|job| out.extend_from_slice(job.bytes()));
+        }
+        GroupWord::AskAgain { token } => begin(4, &[*token]),
     }
 }
 

@@ -39,6 +39,9 @@
 //! | 48 ASKNAMES  |                              | what the names begin with: name                       |
 //! | 49 NAMES     |                              | the same, then the names                              |
 //! | 47 KEPT      |                              | question: number, 1 byte: 1 if there are no more; for each job its ID, and a name with what was kept |
+//! | 50 GROUP     |                              | 1 byte: which word, and what the table below says     |
+//! | 51 NEEDMATCHES |                            | queue and filter: names                               |
+//! | 52 COMMIT    |                              | job IDs                                               |
 //! | 64 ASKPIECE  |                              | question: number, cursor: number, nothing else or a search |
 //! | 65 PIECE     |                              | question, next cursor, jobs found: numbers; number of queues, queues in numbers; number of jobs, each with the time by which it is sorted, the length of its body, and the job |
 //! | 66 ORDER     |                              | number of the order, 1 byte: 1 if the jobs end, a search |
@@ -55,6 +58,15 @@
 //! |      | SEEK | WITHDRAW | OFFER | POLL | CALL | MISSING | NOTHING | ASKPERMITS | PERMITS |
 //!
 //! Behind ASKPERMITS stand three more numbers: round, permits received, permits used. Behind PERMITS two: round, permits given.
+//! Word 9 is INUSE.
+//!
+//! | word of GROUP | what follows |
+//! |---------------|--------------|
+//! | 0 ASKCLOCK    | question: number |
+//! | 1 CLOCK       | question, clock: numbers |
+//! | 2 ASKTURN     | token, place, jobs in flight: numbers; how long to remember: span; job ID; queue and group: names |
+//! | 3 TURN        | token, clock: numbers; 1 byte: [`Verdict`](super::Verdict); the IDs of the jobs ahead |
+//! | 4 ASKAGAIN    | token: number |
 //!
 //! All kinds from 32 on have the form of kind 31, and only go to peers that announced
 //! [`Features::SKIPS`](super::Features::SKIPS). A peer skips such a message if it does not know the kind, and

@@ -138,6 +138,8 @@ struct Sum {
     waiting: u64,
     in_flight: u64,
     paused: bool,
+    is_held_by_groups: bool,
+    is_held_by_limits: bool,
 }
 
 /// Jobs that wait in queues, and that nobody fetches.
@@ -153,6 +155,8 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
             sum.waiting += number(&stat, "blocked");
             sum.in_flight += number(&stat, "in-flight");
             sum.paused |= jobs > 0 && matches!(text(&stat, "pause").as_str(), "out" | "all");
+            sum.is_held_by_groups |= text(&stat, "held-by") == "groups";
+            sum.is_held_by_limits |= text(&stat, "held-by") == "limits";
         }
     }
     // Letters wait for people.
@@ -163,6 +167,15 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
         let oldest = span(sum.oldest);
         let why = if sum.paused {
             format!("{jobs}, since the queue is paused. To let them go: PAUSE {queue} none BCAST")
+        } else if sum.is_held_by_limits && sum.oldest >= LONG {
+            format!(
+                "{jobs}, the oldest for {oldest}, since the queue is at its limit. See QCONF GET {queue} rate in-flight"
+            )
+        } else if sum.is_held_by_groups && sum.oldest >= LONG {
+            format!(
+                "{jobs}, the oldest for {oldest}, behind unfinished jobs of the same groups. If one of those always fails: QCONF \
+                 SET {queue} max-deliveries 10"
+            )
         } else if sum.waiting == 0 && sum.in_flight == 0 {
             format!(
                 "{jobs}, the oldest for {oldest}, and no worker asks for this queue. Are its workers running, and do they \

@@ -21,6 +21,10 @@ pub(super) struct Queue {
     /// Jobs that were given up since the queue came to be.
     pub(super) dead: u64,
     pub(super) pause: String,
+    /// Groups with waiting jobs.
+    pub(super) groups: u64,
+    /// `groups` or `limits`, if these keep jobs from workers.
+    pub(super) held_by: Option<&'static str>,
 }
 
 impl Queue {
@@ -41,6 +45,11 @@ impl Queue {
                 b"blocked" => queue.waiting = number,
                 b"oldest" => queue.oldest = Some(number),
                 b"dead" => queue.dead = number,
+                b"groups" => queue.groups = number,
+                b"held-by" => {
+                    queue.held_by =
+                        ["groups", "limits"].into_iter().find(|word| value.bytes() == Some(word.as_bytes()))
+                }
                 b"in-flight" => queue.in_flight = Some(number),
                 b"pause" => queue.pause = String::from_utf8_lossy(value.bytes()?).into_owned(),
                 _ => {}
@@ -67,6 +76,10 @@ pub(super) struct Total {
     /// How many nodes have it, and how many have paused it.
     pub(super) nodes: usize,
     pub(super) paused: usize,
+    /// The most groups with waiting jobs on any node.
+    pub(super) groups: u64,
+    /// What keeps jobs from workers on some node, beside a pause.
+    pub(super) held_by: Option<&'static str>,
 }
 
 /// All queues by their names.
@@ -101,6 +114,8 @@ impl Total {
         }
         self.waiting += queue.waiting;
         self.dead += queue.dead;
+        self.groups = self.groups.max(queue.groups);
+        self.held_by = self.held_by.max(queue.held_by);
         self.oldest = self.oldest.max(queue.oldest);
         self.nodes += 1;
         self.paused += usize::from(!matches!(queue.pause.as_str(), "none" | ""));

@@ -48,6 +48,7 @@ fn line(total: &Total, view: &View) -> String {
     if total.paused > 0 {
         faults.push(format!("paused on {}", counted(total.paused, "node", "nodes")));
     }
+    faults.extend(total.held_by.map(|cause| format!("held by {cause}")));
     if total.dead > 0 {
         faults.push(format!("{} given up", counted(total.dead, "job", "jobs")));
     }

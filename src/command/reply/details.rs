@@ -144,8 +144,8 @@ pub(super) fn queue(queue: &QueueDetails) -> Value {
         ("nacked", count(queue.comings.nacked)),
         ("timed-out", count(queue.comings.timed_out)),
     ];
-    let fields =
-        fields.into_iter().chain(ended).chain(comings).chain([("held-by", bulk(queue.held_by.as_bytes()))]);
+    let holdups = [("held-by", bulk(queue.held_by.as_bytes())), ("groups", count(queue.groups))];
+    let fields = fields.into_iter().chain(ended).chain(comings).chain(holdups);
     Value::Array(fields.flat_map(|(name, value)| [bulk(name.as_bytes()), value]).collect())
 }
 

@@ -16,7 +16,7 @@ pub use refusal::refusal_text;
 
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
-use crate::types::extras::{ENDED, RESULT};
+use crate::types::extras::{ENDED, RESULT, TOKEN};
 use crate::types::{JobId, NodeId};
 
 /// What the encoding of a reply depends on beside the reply.
@@ -96,16 +96,17 @@ pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Ou
     }
 }
 
-/// GETJOB and QPEEK: queue, ID and body of each job, then its counters and its extras for workers if asked for.
+/// GETJOB and QPEEK: queue, ID and body of each job, then its counters, its token and its extras for workers if asked for.
 fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut Output) {
-    let extras = if with.extras { 2 * details::extras_for_workers().count() } else { 0 };
+    let is_plain = with == With::default();
     write::array(out.bytes_mut(), rows.len());
     for row in effects.rows(rows) {
         let bytes = out.bytes_mut();
-        if with == With::default() {
+        if is_plain {
             bytes.extend_from_slice(b"*3\r\n");
         } else {
-            write::array(bytes, if with.counters { 7 } else { 3 } + extras);
+            let extras = if with.extras { details::extras_for_workers().count() } else { 0 };
+            write::array(bytes, 3 + 2 * (2 * usize::from(with.counters) + usize::from(with.token) + extras));
         }
         write::bulk(bytes, effects.queue(row));
         job_id(&row.id, bytes);
@@ -113,12 +114,19 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
             BodyRef::Inline(body) => write::bulk(bytes, body),
             BodyRef::Shared(body) => shared_bulk(body, out),
         }
+        if is_plain {
+            continue;
+        }
         if with.counters {
             let bytes = out.bytes_mut();
             write::bulk(bytes, b"nacks");
             write::int(bytes, i64::from(row.nacks));
             write::bulk(bytes, b"additional-deliveries");
             write::int(bytes, i64::from(row.additional_deliveries));
+        }
+        if with.token {
+            write::bulk(out.bytes_mut(), b"token");
+            write::int(out.bytes_mut(), effects.extras(row).integer(TOKEN).unwrap_or(0));
         }
         if with.extras {
             let extras = effects.extras(row);

@@ -4,6 +4,13 @@ use std::borrow::Cow;
 
 use crate::engine::Refusal;
 
+const NO_MEMBER: &str = "NOREPL No other node of the cluster accepts this one as a member, and no worker there would get the job; \
+                         the log says why";
+const NO_MAJORITY: &str = "NOREPL The queue has group-order strict, and this node cannot reach most nodes of the cluster; \
+                           try another node";
+const GROUP_UNCONFIRMED: &str =
+    "ERR GROUP keeps its order by confirmations and leases; leave ASYNC and RETRY 0 away";
+const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
 const QUEUE_FULL: &str = "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later";
 const POLICIES_FULL: &str =
     "ERR There is no room for more values, which may take 4 MB in all; remove some with QCONF DEL";
@@ -22,10 +29,10 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
             "NOREPL Not enough reachable nodes for the requested replication level, since I'm unable to \
              hold a copy of the message for the following reason: I'm leaving the cluster"
         }
-        Refusal::NoMember => {
-            "NOREPL No other node of the cluster accepts this one as a member, and no worker there would get the job; \
-             the log says why"
-        }
+        Refusal::NoMember => NO_MEMBER,
+        Refusal::NoMajority => NO_MAJORITY,
+        Refusal::GroupUnconfirmed => GROUP_UNCONFIRMED,
+        Refusal::Stale => STALE,
         Refusal::NotEnoughDisks => {
             "NOREPL Not enough reachable nodes that can put the job on their disks, as SYNC asks for; \
              turn their append-only files on with appendonly yes, or lower REPLICATE"

@@ -102,7 +102,7 @@ fn jobs_are_lists_of_three_or_with_counters_of_seven() {
     );
     let counters = |nacks, extra| format!("$5|nacks|:{nacks}|$21|additional-deliveries|:{extra}|");
     check(
-        &Reply::Jobs { rows, with: With { counters: true, extras: false } },
+        &Reply::Jobs { rows, with: With { counters: true, token: false, extras: false } },
         &effects,
         &format!("*2|*7|$1|q|$40|{ID}|$4|body|{}*7|$0||$40|{ID}|$0||{}", counters(0, 0), counters(3, 65535)),
     );
@@ -118,7 +118,7 @@ fn a_long_body_is_sent_from_where_it_is() {
     let rows = effects.rows_since(0);
     let text = "x".repeat(Body::SHARED_FROM);
     let head = format!("*1|*7|$1|q|$40|{ID}|${}|{text}|", Body::SHARED_FROM);
-    let reply = Reply::Jobs { rows, with: With { counters: true, extras: false } };
+    let reply = Reply::Jobs { rows, with: With { counters: true, token: false, extras: false } };
     check(&reply, &effects, &format!("{head}$5|nacks|:1|$21|additional-deliveries|:2|"));
     let shown = Reply::Job(Box::new(JobDetails { body: Some(body.clone()), ..details() }));
     assert!(encoded(&shown, &effects, &context(Protocol::Resp2)).ends_with(&bulk(&text)));
@@ -225,10 +225,11 @@ fn qstat_is_a_list_in_the_published_order_with_ours_behind_it() {
         comings: Comings::default(),
         moved: Moved::default(),
         held_by: "none",
+        groups: 0,
     };
-    let observed = "*58|$4|name|$1|q|$3|len|:0|$3|age|:0|$4|idle|:0|$7|blocked|:0|$11|import-from|*0|\
+    let observed = "*60|$4|name|$1|q|$3|len|:0|$3|age|:0|$4|idle|:0|$7|blocked|:0|$11|import-from|*0|\
                     $11|import-rate|:0|$7|jobs-in|:0|$8|jobs-out|:0|$5|pause|$4|none|$6|oldest|:0|\
-                    $9|in-flight|:0|$9|jobs-came|:0|$9|jobs-went|:0|$12|acknowledged|:0|$7|expired|:0|$7|deleted|:0|$9|cancelled|:0|$6|purged|:0|$5|moved|:0|$7|evicted|:0|$4|dead|:0|$7|dropped|:0|$11|distributed|:0|$10|unanswered|:0|$5|added|:0|$6|nacked|:0|$9|timed-out|:0|$7|held-by|$4|none|";
+                    $9|in-flight|:0|$9|jobs-came|:0|$9|jobs-went|:0|$12|acknowledged|:0|$7|expired|:0|$7|deleted|:0|$9|cancelled|:0|$6|purged|:0|$5|moved|:0|$7|evicted|:0|$4|dead|:0|$7|dropped|:0|$11|distributed|:0|$10|unanswered|:0|$5|added|:0|$6|nacked|:0|$9|timed-out|:0|$7|held-by|$4|none|$6|groups|:0|";
     check(&Reply::Queue(Box::new(fresh.clone())), &Effects::new(), observed);
     let mut ended = Ended::default();
     ended.set(EndReason::Expired, 3);
@@ -250,9 +251,9 @@ fn qstat_is_a_list_in_the_published_order_with_ours_behind_it() {
         ..fresh
     };
     let expected = format!(
-        "*58|$4|name|$1|q|$3|len|:2|$3|age|:5|$4|idle|:3|$7|blocked|:4|$11|import-from|*1|$40|{}|\
+        "*60|$4|name|$1|q|$3|len|:2|$3|age|:5|$4|idle|:3|$7|blocked|:4|$11|import-from|*1|$40|{}|\
          $11|import-rate|:5|$7|jobs-in|:6|$8|jobs-out|:9223372036854775807|$5|pause|$3|all|$6|oldest|:7|\
-         $9|in-flight|:9|$9|jobs-came|:10|$9|jobs-went|:11|$12|acknowledged|:0|$7|expired|:3|$7|deleted|:0|$9|cancelled|:0|$6|purged|:0|$5|moved|:0|$7|evicted|:0|$4|dead|:0|$7|dropped|:0|$11|distributed|:0|$10|unanswered|:0|$5|added|:6|$6|nacked|:2|$9|timed-out|:1|$7|held-by|$4|none|",
+         $9|in-flight|:9|$9|jobs-came|:10|$9|jobs-went|:11|$12|acknowledged|:0|$7|expired|:3|$7|deleted|:0|$9|cancelled|:0|$6|purged|:0|$5|moved|:0|$7|evicted|:0|$4|dead|:0|$7|dropped|:0|$11|distributed|:0|$10|unanswered|:0|$5|added|:6|$6|nacked|:2|$9|timed-out|:1|$7|held-by|$4|none|$6|groups|:0|",
         "01".repeat(20)
     );
     check(&Reply::Queue(Box::new(busy)), &Effects::new(), &expected);

@@ -4,8 +4,9 @@
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::super::job::{Job, JobFlags};
+use super::super::job::{Job, JobFlags, JobIndex};
 use super::super::key_index::KeyIndex;
+use super::groups::GroupIndex;
 use crate::types::extras::{DEAD_LETTER, KEY, PREPARED, TARGETS};
 use crate::types::{Extras, JobId, KeyMark};
 
@@ -18,12 +19,14 @@ pub(super) struct ExtrasTable {
     dead_letters: usize,
     /// Those that have keys.
     keys: KeyIndex,
+    pub(super) groups: GroupIndex,
 }
 
 impl ExtrasTable {
     pub(super) fn new(seed: u64) -> ExtrasTable {
         let rows = HashMap::with_hasher(FixedState::with_seed(seed));
-        ExtrasTable { rows, bytes: 0, dead_letters: 0, keys: KeyIndex::default() }
+        let groups = GroupIndex::new(FixedState::with_seed(seed));
+        ExtrasTable { rows, bytes: 0, dead_letters: 0, keys: KeyIndex::default(), groups }
     }
 
     pub(super) fn of(&self, job: &Job) -> &Extras<'static> {
@@ -31,8 +34,10 @@ impl ExtrasTable {
     }
 
     /// Replaces what the job has.
-    pub(super) fn set(&mut self, job: &mut Job, extras: Extras<'static>) {
-        self.remove(job);
+    #[inline(never)]
+    pub(super) fn set(&mut self, job: &mut Job, index: JobIndex, extras: Extras<'static>) {
+        let old = self.take(job);
+        self.groups.follow(job, index, &old, &extras);
         if !extras.is_empty() {
             job.flags.insert(JobFlags::EXTRAS);
             if extras.get(TARGETS).is_some() || extras.get(PREPARED).is_some() {
@@ -45,19 +50,22 @@ impl ExtrasTable {
         }
     }
 
-    pub(super) fn remove(&mut self, job: &mut Job) {
-        if job.flags.contains(JobFlags::EXTRAS) {
-            job.flags.remove(JobFlags::EXTRAS);
-            let extras = self.rows.remove(&job.id).expect("the flag says that there is a row");
-            self.bytes -= row_bytes(&extras);
-            self.dead_letters -= usize::from(extras.get(DEAD_LETTER).is_some());
-            self.keys.remove(&extras, job.id);
+    fn take(&mut self, job: &mut Job) -> Extras<'static> {
+        if !job.has_extras() {
+            return Extras::NONE;
         }
+        job.flags.remove(JobFlags::EXTRAS);
+        let extras = self.rows.remove(&job.id).expect("the flag says that there is a row");
+        self.bytes -= row_bytes(&extras);
+        self.dead_letters -= usize::from(extras.get(DEAD_LETTER).is_some());
+        self.keys.remove(&extras, job.id);
+        extras
     }
 
     pub(super) fn clear(&mut self) {
         self.rows = HashMap::with_hasher(self.rows.hasher().clone());
         (self.bytes, self.dead_letters, self.keys) = (0, 0, KeyIndex::default());
+        self.groups = GroupIndex::new(self.rows.hasher().clone());
     }
 
     /// Whether any job is a dead letter.
@@ -101,5 +109,7 @@ impl ExtrasTable {
 
 /// The entry in the table, which fills 7/16 to 7/8 of its places, and the block of the list.
 fn row_bytes(extras: &Extras<'_>) -> usize {
-    size_of::<(JobId, Extras<'_>)>() * 3 / 2 + (extras.bytes().len() + 8).next_multiple_of(16)
+    size_of::<(JobId, Extras<'_>)>() * 3 / 2
+        + (extras.bytes().len() + 8).next_multiple_of(16)
+        + GroupIndex::bytes_for(extras)
 }

@@ -10,6 +10,7 @@ use super::super::persist::{Change, Hold};
 use super::super::reply::{Refusal, Reply};
 use super::super::request::{JobState, Replication};
 use super::Due;
+use crate::types::extras::GROUP;
 use crate::types::{
     Body, Ctime, EndReason, Extras, JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet, Span32,
 };
@@ -61,8 +62,9 @@ impl Engine {
     #[inline(always)]
     pub(in super::super) fn create(&mut self, draft: Draft, then: Then, out: &mut Effects) {
         let Draft { replicate, replicate_min, replication, timeout, kept_here, .. } = draft;
+        let needs_others = self.needs_others(&draft);
         let index = self.make(draft);
-        if (replicate > 1 || !kept_here) && replication != Replication::Async {
+        if needs_others && replication != Replication::Async {
             return self.wait_for_copies(index, then, timeout, replication, replicate_min, out);
         }
         if replication == Replication::OnDisk {
@@ -71,6 +73,14 @@ impl Engine {
         let id = self.jobs[index].id;
         self.begin(index, replicate, kept_here, out);
         self.created(then, id, out);
+    }
+
+    /// Whether other nodes must keep copies of a new job, or have a say in its place in its group.
+    #[inline(always)]
+    pub(in super::super) fn needs_others(&self, draft: &Draft) -> bool {
+        draft.replicate > 1
+            || !draft.kept_here
+            || (!draft.extras.is_empty() && !self.nodes.is_alone() && draft.extras.get(GROUP).is_some())
     }
 
     /// A new job whose producer waits for no copies can be delivered at once.
@@ -154,6 +164,9 @@ impl Engine {
         };
         if !draft.extras.is_empty() {
             self.jobs.set_extras(index, draft.extras);
+            if self.nodes.is_alone() && self.lacks_place(index) {
+                self.give_place(index);
+            }
         }
         self.account_for(index);
         index
@@ -226,6 +239,7 @@ impl Engine {
     }
 
     /// Takes a job that is new in the table into account.
+    #[inline(always)]
     pub(in super::super) fn account_for(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         self.memory.add_job(job.heap_bytes());

@@ -41,6 +41,12 @@ impl Engine {
         true
     }
 
+    /// Hands a job that waits to another node, whatever its place in its queue.
+    pub(in super::super) fn deliver_out_of_turn(&mut self, job: JobIndex, to: NodeIndex, out: &mut Effects) {
+        self.take_out_of_queue(job);
+        self.hand_to_node(job, to, out);
+    }
+
     /// Takes the next job out of its queue.
     #[inline]
     fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {

@@ -83,8 +83,8 @@ impl Engine {
             let after = job.heap_bytes();
             self.memory.sub_job(before);
             self.memory.add_job(after);
-            self.jobs.set_extras(index, Extras::NONE);
         }
+        self.jobs.set_extras(index, Extras::NONE);
         true
     }
 

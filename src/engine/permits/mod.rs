@@ -161,16 +161,6 @@ impl Limiter {
 }
 
 impl Engine {
-    /// A worker wants a job, and there is none that may go. True if that was for want of a permit, and there is one now.
-    #[cold]
-    pub(super) fn gets_permit(&mut self, name: QueueId, out: &mut Effects) -> bool {
-        if !self.queues.queue(name).is_some_and(Queue::lacks_permit) {
-            return false;
-        }
-        self.ask_for_permits(name, 1, out);
-        self.queues.queue(name).is_some_and(Queue::has_next)
-    }
-
     /// Something has changed at a queue, or its time has come: sees to it that workers get what the limits allow.
     #[inline]
     pub(super) fn see_to_limits(&mut self, name: QueueId, out: &mut Effects) {
@@ -183,7 +173,7 @@ impl Engine {
 
     /// Asks the queue's home for permits for the clients that wait, and for so many others.
     #[cold]
-    fn ask_for_permits(&mut self, name: QueueId, others: u32, out: &mut Effects) {
+    pub(super) fn ask_for_permits(&mut self, name: QueueId, others: u32, out: &mut Effects) {
         let (now, me) = (self.now, self.nodes.me());
         let home = self.meeting_points(name, 0).first().copied().unwrap_or(me);
         let in_flight = self.queues.in_flight(name);

@@ -4,7 +4,9 @@
 //! `Engine::policy`, and prints the manual anew: `UPDATE_GOLDEN=1 cargo test --test docs`.
 
 use super::super::failing::{Backoff, DeadQueue};
+use super::super::groups::GroupOrder;
 use super::super::permits::Rate;
+use super::super::purge::Purge;
 use super::super::queue::{Order, Overflow};
 use super::super::request::PauseState;
 use super::super::topics::Binding;
@@ -31,6 +33,8 @@ macro_rules! fields {
             $( $(#[doc = $doc])+ pub $field: $type, )+
             /// The queues that get its jobs instead, if it is a topic. No field of QCONF, since there may be many: `QBIND` sets them.
             pub bindings: Vec<Binding>,
+            /// What `QPURGE … WHERE` has ended. No field of QCONF either.
+            pub purges: Vec<Purge>,
             /// Whether jobs that are added get something by it: their trace is kept, or they are distributed.
             pub says_more: bool,
         }
@@ -38,7 +42,7 @@ macro_rules! fields {
         impl Policy {
             /// The policy of a queue that was told nothing.
             pub const DEFAULT: Policy =
-                Policy { $( $field: $default, )+ bindings: Vec::new(), says_more: false };
+                Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), says_more: false };
         }
 
         /// The name of a field.
@@ -157,6 +161,18 @@ fields! {
     /// The others wait.
     InFlight = "in-flight", in_flight: u32 = 0;
 
+    /// How many jobs of a group (`ADDJOB … GROUP`) workers may have at a time, in the whole cluster: up to 1000, or 0 for any number.
+    /// Only 1 keeps the order of a group.
+    GroupInFlight = "group-in-flight", group_in_flight: u16 = 1, check few_jobs;
+
+    /// What groups do while the cluster is cut. With `soft` each side goes on with the jobs that it knows.
+    /// With `strict` only a side with most of the nodes takes and delivers jobs of groups, and most nodes keep a copy of each job.
+    GroupOrder = "group-order", group_order: GroupOrder = GroupOrder::Soft;
+
+    /// Whether groups take turns, however many jobs each group has waiting. The jobs without a group count as one group.
+    /// A higher priority still goes first; `aging` and `order` have no effect between groups.
+    Fair = "fair", fair: bool = false;
+
     /// How many jobs may wait in the queue on each node. 0 is any number.
     MaxLength = "max-length", max_length: u32 = 0;
 
@@ -166,6 +182,11 @@ fields! {
     /// What is done when a queue is full. `reject` refuses new jobs with `FULL`.
     /// `drop-oldest` and `drop-newest` end a job, the least urgent ones first; `dead` makes the oldest a dead letter.
     Overflow = "overflow", overflow: Overflow = Overflow::Reject;
+
+    /// After how long without a worker a queue that is bound to topics is removed, with its bindings and its jobs. 0 is never.
+    /// No queue is removed while a node is away, since its workers may be there.
+    IdleDelete = "idle-delete", idle_delete: Span32 = Span32::ZERO;
+
     /// Whether the body of a job is kept too, for as long as `keep` says or the job's KEEP, so that it can be read and delivered again (`QREAD`, `REPLAY`).
     /// It stays in memory. Bodies above 128 KiB are not kept.
     KeepBody = "keep-body", keep_body: bool = false;
@@ -184,6 +205,11 @@ impl PolicyField {
 
 fn some_time(ttl: &Span32) -> Result<(), ValueError> {
     if ttl.is_zero() { Err(ValueError::Expected("longer than nothing")) } else { Ok(()) }
+}
+
+/// A vote names as many jobs.
+fn few_jobs(jobs: &u16) -> Result<(), ValueError> {
+    if *jobs > 1000 { Err(ValueError::OutOfRange { min: 0, max: 1000 }) } else { Ok(()) }
 }
 
 fn at_least_one_copy(copies: &Option<u16>) -> Result<(), ValueError> {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use super::super::purge::Purge;
 use super::super::request::PauseState;
 use super::super::topics::{BIND, Binding};
 use super::fields::{Policy, PolicyField};
@@ -333,6 +334,12 @@ impl PolicyMap {
         self.queues.is_empty() && self.prefixes.is_empty() && self.schedules.is_empty()
     }
 
+    /// The names of the queues that are bound to topics, once for each binding.
+    pub(in crate::engine) fn bound_queues(&self) -> impl Iterator<Item = &[u8]> {
+        let values = self.queues.values().chain(self.prefixes.values()).flat_map(Entry::values);
+        values.filter_map(|(field, _)| field.strip_prefix(BIND))
+    }
+
     /// The names with an entry of their own that are paused in some way.
     pub(in crate::engine) fn paused_queues(&self) -> Vec<Box<[u8]>> {
         let paused = self.queues.keys().filter(|name| self.told(name).pause != PauseState::NONE);
@@ -357,7 +364,7 @@ impl PolicyMap {
     /// The time of the last purge of any queue.
     pub(in crate::engine) fn last_purge(&self) -> UnixMillis {
         let names = self.queues.keys().chain(self.prefixes.keys());
-        names.map(|name| self.told(name).purged_until).max().unwrap_or(UnixMillis(0))
+        names.map(|name| self.told(name).last_purge()).max().unwrap_or(UnixMillis(0))
     }
 
     /// Forgets everything but the time.
@@ -381,6 +388,11 @@ impl Entry {
         self.fields.get(field)?.value.as_deref()
     }
 
+    /// The fields that were not deleted, with their values.
+    fn values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.fields.iter().filter_map(|(field, register)| Some((&**field, register.value.as_deref()?)))
+    }
+
     fn is_empty(&self) -> bool {
         self.fields.is_empty() && self.pause_here.is_none()
     }
@@ -393,11 +405,8 @@ impl Entry {
                 let _ = policy.set(*field, value);
             }
         }
-        for (field, register) in self.fields.range(Box::<[u8]>::from(BIND)..) {
-            let Some(binding) = register.value.as_deref().and_then(|value| Binding::read(field, value))
-            else {
-                break;
-            };
+        policy.purges.extend(self.values().filter_map(|(field, value)| Purge::read(field, value)));
+        for binding in self.values().filter_map(|(field, value)| Binding::read(field, value)) {
             policy.bindings.retain(|known| known.queue != binding.queue);
             policy.bindings.push(binding);
         }

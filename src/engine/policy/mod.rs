@@ -14,6 +14,7 @@ pub use fields::{Policy, PolicyField, policy_manual};
 use super::Engine;
 use super::effect::Effects;
 use super::job::QueueId;
+use super::purge::is_of_purge;
 use super::reply::{Refusal, Reply};
 use super::request::{PauseState, QConf};
 use super::topics::BIND;
@@ -87,6 +88,9 @@ impl Engine {
             self.queues.open(id, self.now);
         }
         self.load_schedules();
+        if !self.queues.policies.is_empty() {
+            self.subscriptions_have_changed();
+        }
     }
 
     /// QCONF.
@@ -106,7 +110,7 @@ impl Engine {
                 let mut known = self.queues.policies.fields_of(queue);
                 if fields.is_empty() {
                     // Else jobs that were purged could come back.
-                    known.retain(|known| **known != *PolicyField::PurgedUntil.name().as_bytes());
+                    known.retain(|known| !is_of_purge(known));
                     // QUNBIND does that.
                     known.retain(|known| !known.starts_with(BIND));
                 } else {
@@ -154,6 +158,7 @@ impl Engine {
     /// Queues that the name stands for do what they are told now.
     fn policy_changed(&mut self, name: &[u8]) {
         self.store_policies_soon();
+        self.subscriptions_have_changed();
         if let Some(prefix) = name.strip_suffix(b"*") {
             for slot in 0..self.queues.slots() {
                 if let Some((id, _)) = self.queues.slot(slot)

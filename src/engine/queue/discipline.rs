@@ -3,7 +3,7 @@
 //! A queue whose jobs all have the priority 0, and that was told nothing about its order, has no discipline: its jobs lie
 //! in [`Lanes`] of its own. Otherwise there are lanes for each priority in use, the 0 included. Each has a rank, which
 //! follows from its first job, and the next job is that of the lane with the least rank. So a priority costs what its
-//! lanes cost, whichever number it has.
+//! lanes cost, whichever number it has. Jobs of groups wait beside the lanes (`groups.rs`).
 //!
 //! What `audit` checks: no lane is empty, each has the rank that follows from its first job, and the length is right.
 
@@ -11,45 +11,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{self, Peekable};
 
-use super::super::job::{Job, JobIndex};
-use super::super::job_table::JobTable;
+use super::super::job::JobIndex;
+use super::super::job_table::{GroupId, JobTable};
 use super::super::permits::{Limiter, Limits};
-use super::super::policy::Policy;
 use super::super::reply::Refusal;
-use super::super::request::PauseState;
+use super::groups::{Groups, Head, Stage};
 use super::lanes::Lanes;
-use super::room::{Overflow, Room};
-use crate::types::Millis;
-use crate::types::extras::PRIORITY;
-use crate::types::value::{Value, ValueError, one};
-
-/// Which of the jobs with one priority is next.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Order {
-    /// The oldest.
-    #[default]
-    Fifo,
-    /// The youngest.
-    Lifo,
-}
-
-impl Value for Order {
-    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        const EXPECTED: &str = "fifo or lifo";
-        match one(words, EXPECTED)?.to_ascii_lowercase().as_slice() {
-            b"fifo" => Ok(Order::Fifo),
-            b"lifo" => Ok(Order::Lifo),
-            _ => Err(ValueError::Expected(EXPECTED)),
-        }
-    }
-
-    fn show(&self) -> Vec<u8> {
-        match self {
-            Order::Fifo => b"fifo".to_vec(),
-            Order::Lifo => b"lifo".to_vec(),
-        }
-    }
-}
+use super::room::Overflow;
+use super::rules::{Order, Rank, Rules, priority_of};
+use crate::types::UnixMillis;
 
 /// Who takes a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,44 +29,6 @@ pub(in super::super) enum Taker {
     /// Another node, for its workers.
     Node,
 }
-
-/// What a queue was told that decides which job is next, whether one may go, and whether one may come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Rules {
-    order: Order,
-    /// So long a job waits for one step of priority. Zero: for ever.
-    aging: Millis,
-    pause: PauseState,
-    room: Room,
-    limits: Limits,
-}
-
-impl Rules {
-    pub(super) fn of(policy: &Policy) -> Rules {
-        Rules {
-            order: policy.order,
-            aging: policy.aging.millis(),
-            pause: policy.pause,
-            room: Room::of(policy),
-            limits: Limits::of(policy),
-        }
-    }
-
-    /// The rank of a job's lane while the job is its first one. Within a lane, ranks do not fall.
-    fn rank(self, priority: i64, job: &Job) -> Rank {
-        let by_age = match self {
-            // That a job becomes more urgent while it waits is the same as that an urgent one counts as older.
-            Rules { aging: Millis(aging @ 1..), order: Order::Fifo, .. } => {
-                job.ctime.millis().0 as i64 - priority * aging as i64
-            }
-            _ => 0,
-        };
-        (by_age, Reverse(priority))
-    }
-}
-
-/// A lane's place among the others, and its priority.
-type Rank = (i64, Reverse<i64>);
 
 struct Lane {
     lanes: Lanes,
@@ -124,12 +56,21 @@ impl Lane {
 type LaneIter<'a> = Peekable<Box<dyn Iterator<Item = JobIndex> + 'a>>;
 
 /// The jobs of a queue that is not plain.
+#[derive(Default)]
 pub(super) struct Discipline {
     rules: Rules,
     /// By priority.
     lanes: BTreeMap<i64, Lane>,
     /// The ranks of all lanes.
     ranks: BTreeSet<Rank>,
+    pub(super) groups: Groups,
+    /// Whether a ready job of a group comes before all jobs in the lanes.
+    is_group_next: bool,
+    /// The place in a fair round of the jobs without a group, which take turns like one more group.
+    ticket: u64,
+    /// Whether a worker has asked for a job since somebody looked last.
+    pub(super) was_asked: bool,
+    /// Jobs in all, those of groups included.
     len: usize,
     /// Of the bodies, if that matters.
     bytes: u64,
@@ -139,8 +80,7 @@ pub(super) struct Discipline {
 
 impl Discipline {
     pub(super) fn new(rules: Rules) -> Box<Discipline> {
-        let (lanes, ranks, limiter) = (BTreeMap::new(), BTreeSet::new(), None);
-        let mut discipline = Discipline { rules, lanes, ranks, len: 0, bytes: 0, limiter };
+        let mut discipline = Discipline { rules, ..Discipline::default() };
         discipline.follow_limits();
         Box::new(discipline)
     }
@@ -155,15 +95,19 @@ impl Discipline {
         }
     }
 
-    /// Whether the queue can do without, until the next job with a priority comes.
+    /// Whether the queue can do without, until the next job with a priority or a group comes.
     pub(super) fn is_needless(&self) -> bool {
         self.len == 0 && self.rules == Rules::default()
     }
 
     pub(super) fn set_rules(&mut self, rules: Rules, jobs: &JobTable) {
-        self.rules = rules;
+        if std::mem::replace(&mut self.rules, rules) == rules {
+            return;
+        }
         self.follow_limits();
         self.rank_anew(jobs);
+        self.groups.follow_rules(rules, jobs);
+        self.note_next(jobs);
         self.count_bytes(jobs);
     }
 
@@ -180,12 +124,52 @@ impl Discipline {
 
     /// Whether a job waits that may go now.
     pub(super) fn has_next(&self, taker: Taker) -> bool {
-        self.may_go() > 0 && self.is_permitted(taker)
+        let needs_no_vote =
+            taker == Taker::Node || self.groups.first_granted().is_some() || self.is_lane_open();
+        self.may_go() > 0 && needs_no_vote && self.is_permitted(taker)
+    }
+
+    /// Whether a worker may have a job without a group. Such jobs do not wait for a vote that has begun.
+    fn is_lane_open(&self) -> bool {
+        !self.ranks.is_empty() && (!self.is_group_next || self.groups.asked() > 0)
+    }
+
+    /// The job about which the nodes should vote next, if so many workers want a job.
+    pub(super) fn next_to_vote_on(&self, workers: usize) -> Option<JobIndex> {
+        let is_wanted = self.groups.asked() < workers && self.groups.first_granted().is_none();
+        let (_, job) = self.groups.first_ready()?;
+        (is_wanted && self.is_group_next && !self.rules.pause.output).then_some(job)
+    }
+
+    pub(super) fn set_stage(&mut self, head: Head, stage: Stage, jobs: &JobTable) {
+        self.groups.set_stage(head, stage);
+        self.note_next(jobs);
+    }
+
+    pub(super) fn follow_group(&mut self, group: GroupId, jobs: &JobTable) {
+        self.groups.follow(group, self.rules, jobs);
+        self.note_next(jobs);
+    }
+
+    fn note_next(&mut self, jobs: &JobTable) {
+        self.is_group_next = self.groups.first_ready().is_some_and(|(turn, _)| {
+            self.first_of_lanes(jobs).is_none_or(|job| turn < self.rules.turn(jobs, job, self.ticket))
+        });
+    }
+
+    fn first_of_lanes(&self, jobs: &JobTable) -> Option<JobIndex> {
+        let (_, Reverse(priority)) = self.ranks.first()?;
+        self.lanes[priority].first(self.rules, jobs)
     }
 
     /// How many jobs may go to other nodes.
     pub(super) fn may_go(&self) -> usize {
-        if self.rules.pause.output { 0 } else { self.len }
+        if self.rules.pause.output { 0 } else { self.len - self.behind_groups() }
+    }
+
+    /// How many jobs wait for their turn in their groups.
+    pub(super) fn behind_groups(&self) -> usize {
+        self.groups.by_age.len() - self.groups.may_go(self.rules)
     }
 
     /// Jobs go from node to node without a permit.
@@ -214,16 +198,33 @@ impl Discipline {
     /// The job that ends first, and how.
     pub(super) fn excess(&self, jobs: &JobTable) -> Option<(JobIndex, Overflow)> {
         let overflow = self.rules.room.overflow;
-        let (_, lane) = self.lanes.first_key_value().filter(|_| self.has_excess())?;
+        let least_urgent = self.lanes.values().take(1).map(|lane| &lane.lanes);
+        let lanes = least_urgent.chain([&self.groups.by_age]).filter(|_| self.has_excess());
         let job = match overflow {
-            Overflow::DropNewest => lane.lanes.last(jobs),
-            _ => lane.lanes.first(jobs),
+            Overflow::DropNewest => lanes
+                .filter_map(|lanes| lanes.last(jobs))
+                .min_by_key(|job| (priority_of(jobs, *job), Reverse(jobs[*job].order()))),
+            _ => lanes
+                .filter_map(|lanes| lanes.first(jobs))
+                .min_by_key(|job| (priority_of(jobs, *job), jobs[*job].order())),
         };
-        Some((job.expect("no lane is empty"), overflow))
+        Some((job?, overflow))
     }
 
     /// Adds a job, which must be in no queue, at its place in the order.
     pub(super) fn push(&mut self, jobs: &mut JobTable, job: JobIndex) {
+        self.len += 1;
+        if self.rules.room.counts_bytes() {
+            self.bytes += jobs[job].body.len() as u64;
+        }
+        match jobs.member(job) {
+            Some(member) => self.groups.push(member, self.rules, jobs),
+            None => self.push_to_lane(jobs, job),
+        }
+        self.note_next(jobs);
+    }
+
+    fn push_to_lane(&mut self, jobs: &mut JobTable, job: JobIndex) {
         let priority = priority_of(jobs, job);
         let rank = self.rules.rank(priority, &jobs[job]);
         let lane = self.lanes.entry(priority).or_insert_with(|| {
@@ -231,23 +232,29 @@ impl Discipline {
             Lane { lanes: Lanes::default(), rank }
         });
         lane.lanes.push(jobs, job);
-        self.len += 1;
-        if self.rules.room.counts_bytes() {
-            self.bytes += jobs[job].body.len() as u64;
-        }
         self.follow_first(jobs, priority);
     }
 
     /// Takes the next job that may go.
-    pub(super) fn take_next(&mut self, jobs: &mut JobTable, taker: Taker) -> Option<JobIndex> {
-        if self.rules.pause.output {
+    pub(super) fn take_next(
+        &mut self,
+        jobs: &mut JobTable,
+        now: UnixMillis,
+        taker: Taker,
+    ) -> Option<JobIndex> {
+        self.was_asked |= taker == Taker::Worker;
+        if !self.has_next(taker) {
             return None;
         }
-        if !self.is_permitted(taker) {
-            return None;
-        }
-        let (_, Reverse(priority)) = *self.ranks.first()?;
-        let job = self.lanes[&priority].first(self.rules, jobs).expect("no lane is empty");
+        let job = match (self.groups.first_granted(), taker) {
+            (Some((_, until)), Taker::Worker) if until <= now => return None,
+            (Some((job, _)), _) => job,
+            (None, Taker::Node) if self.is_group_next => self.groups.first_ready()?.1,
+            (None, _) => {
+                self.ticket = self.groups.draw_ticket();
+                self.first_of_lanes(jobs)?
+            }
+        };
         self.remove(jobs, job);
         if taker == Taker::Worker
             && let Some(limiter) = &mut self.limiter
@@ -259,18 +266,28 @@ impl Discipline {
 
     /// Takes out a job that waits here, whatever its place.
     pub(super) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
-        let priority = priority_of(jobs, job);
-        let lane = self.lanes.get_mut(&priority).expect("a job that waits has a lane");
-        lane.lanes.remove(jobs, job);
         self.len -= 1;
         if self.rules.room.counts_bytes() {
             self.bytes -= jobs[job].body.len() as u64;
         }
-        self.follow_first(jobs, priority);
+        if let Some(member) = jobs.member(job) {
+            self.groups.remove(member, self.rules, jobs);
+        } else {
+            let priority = priority_of(jobs, job);
+            let lane = self.lanes.get_mut(&priority).expect("a job that waits has a lane");
+            lane.lanes.remove(jobs, job);
+            self.follow_first(jobs, priority);
+        }
+        self.note_next(jobs);
     }
 
-    /// All jobs, in the order in which they will be handed out. Looks at no lane before its turn comes.
+    /// All jobs in the order in which they will be handed out, and behind them the jobs of groups, by age.
     pub(super) fn iter<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        self.iter_lanes(jobs).chain(self.groups.by_age.iter(jobs))
+    }
+
+    /// Looks at no lane before its turn comes.
+    fn iter_lanes<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         let mut to_come = self.ranks.iter().peekable();
         let mut begun: BTreeMap<Rank, LaneIter<'a>> = BTreeMap::new();
         iter::from_fn(move || {
@@ -290,6 +307,10 @@ impl Discipline {
 
     /// All jobs, the last one first.
     pub(super) fn iter_rev<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        self.groups.by_age.iter_rev(jobs).chain(self.iter_lanes_rev(jobs))
+    }
+
+    fn iter_lanes_rev<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         let back = match self.rules.order {
             Order::Fifo => Order::Lifo,
             Order::Lifo => Order::Fifo,
@@ -310,9 +331,9 @@ impl Discipline {
         })
     }
 
-    /// The jobs of each priority.
+    /// The jobs of each priority, and the jobs of groups.
     pub(super) fn lanes(&self) -> impl Iterator<Item = &Lanes> {
-        self.lanes.values().map(|lane| &lane.lanes)
+        self.lanes.values().map(|lane| &lane.lanes).chain([&self.groups.by_age])
     }
 
     /// A lane may have another first job than before, or none.
@@ -353,7 +374,8 @@ impl Discipline {
 
     /// Recounts everything.
     pub(super) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
-        let mut len = 0;
+        self.groups.audit(self.rules, jobs)?;
+        let mut len = self.groups.by_age.len();
         for (priority, lane) in &self.lanes {
             lane.lanes.audit(jobs)?;
             len += lane.lanes.len();
@@ -380,19 +402,18 @@ impl Discipline {
     }
 }
 
-/// What the producer said, else 0.
-pub(super) fn priority_of(jobs: &JobTable, job: JobIndex) -> i64 {
-    jobs.extras(&jobs[job]).integer(PRIORITY).unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
+    use super::super::super::job::Job;
     use super::super::super::job::tests::sample;
+    use super::super::super::policy::Policy;
     use super::super::Queue;
     use super::*;
     use crate::engine::policy::QueuePolicy;
+    use crate::types::Millis;
+    use crate::types::extras::PRIORITY;
     use crate::types::value::ByteSize;
     use crate::types::{Body, Ctime, Extras, JobId, Span32, UnixMillis};
 

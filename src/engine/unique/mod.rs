@@ -549,6 +549,9 @@ impl Engine {
     /// Whether only nodes can hold the job that know what its key is for, or what else it has.
     pub(super) fn needs_able_holders(&self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
-        job.has_extras() && (self.jobs.extras(job).get(KEY).is_some() || self.stands_apart(index))
+        job.has_extras()
+            && (self.jobs.extras(job).get(KEY).is_some()
+                || self.jobs.member(index).is_some()
+                || self.stands_apart(index))
     }
 }

@@ -109,6 +109,9 @@ fn queue(queue: &QueueFigures) -> Value {
         "age": (queue.len > 0).then_some(queue.oldest.0),
         "paused_in": queue.paused_in,
         "paused_out": queue.paused_out,
+        "groups": queue.holdups.groups,
+        "behind_groups": queue.holdups.behind_groups,
+        "over_limits": queue.holdups.over_limits,
         "ended": ended,
     })
 }

@@ -86,10 +86,11 @@ pub(super) fn queue_cells(row: &QueueRow) -> Vec<String> {
         total.waiting.to_string(),
         total.dead.to_string(),
         total.nodes.to_string(),
+        if total.groups == 0 { String::new() } else { total.groups.to_string() },
         if total.paused == 0 {
-            String::new()
+            total.held_by.unwrap_or_default().to_string()
         } else {
-            format!("on {}", counted(total.paused, "node", "nodes"))
+            format!("pause on {}", counted(total.paused, "node", "nodes"))
         },
     ]
 }

@@ -60,6 +60,7 @@ function row(queue, now, nodes) {
       const cell = make('td', { class: 'name', title: shown(queue.name) }, make('a', { href: addressOf(queue.name) }, content));
       const pause = pauseWords(queue, nodes);
       if (pause !== '') cell.append(' ', make('span', { class: 'badge warn' }, pause));
+      for (const words of holdupWords(queue)) cell.append(' ', make('span', { class: 'badge' }, words));
       return cell;
     }
     const zero = content === '0' || content === '–';
@@ -77,6 +78,13 @@ export function pauseWords(queue, nodes) {
   if (input > 0 && output > 0) return 'paused' + part(Math.min(input, output));
   if (input > 0) return 'takes no jobs' + part(input);
   return output > 0 ? 'hands out none' + part(output) : '';
+}
+
+/** What else keeps waiting jobs from workers. */
+function holdupWords(queue) {
+  const groups = `${count(queue.groups)} ${queue.groups === 1 ? 'group' : 'groups'}`;
+  const behind = queue.behind_groups > 0 ? `, ${count(queue.behind_groups)} behind earlier jobs` : '';
+  return [queue.groups > 0 && groups + behind, queue.over_limits > 0 && 'at its limit'].filter(Boolean);
 }
 
 /** How far back the lines reach. */

@@ -69,25 +69,8 @@ fn check(frame: &[u8]) {
     }
     let able = Header { features: Some(Features::ALL), ..header };
     same(&said(Some(Features::ALL), &able, &understood), &understood);
-    for message in &understood {
-        match message {
-            Message::Holders { .. }
-            | Message::HaveJobs { .. }
-            | Message::SyncJob { .. }
-            | Message::LostJobs
-            | Message::HeldBack { .. }
-            | Message::PolicyDigests { .. }
-            | Message::Policies { .. }
-            | Message::AskFigures { .. }
-            | Message::Figures { .. }
-            | Message::AskPiece { .. }
-            | Message::Piece { .. }
-            | Message::Order { .. }
-            | Message::OrderDone { .. }
-            | Message::Cancelled { .. }
-            | Message::Match { .. } => {}
-            message => twice(&header, message),
-        }
+    for message in understood.iter().filter(|message| message.needs().is_none()) {
+        twice(&header, message);
     }
 }
 

@@ -11,9 +11,9 @@ use disque::command::{
     COMMANDS, CommandError, CommandTable, Runs, ShellCommand, command_reply, lookup, resolve,
 };
 use disque::engine::{
-    AddJob, AddJobs, AddUnique, ClusterRequest, CronRequest, GetJob, Global, JScan, JScanReply, JobStates,
-    KeyRequest, MoveJobs, OnceAdded, Order, QConf, QScan, ReplayJobs, Replication, Request, ScanBudget,
-    TopicRequest, Wait, With,
+    AddJob, AddJobs, AddUnique, ClusterRequest, CronRequest, Failure, FencedAct, GetJob, Global, JScan,
+    JScanReply, JobStates, KeyRequest, MoveJobs, OnceAdded, Order, QConf, QScan, ReplayJobs, Replication,
+    Request, ScanBudget, TopicRequest, Wait, With,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
@@ -230,15 +230,22 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::FastAck { ids } => on_ids("FASTACK", ids),
         Request::DelJob { ids } => on_ids("DELJOB", ids),
         Request::Enqueue { ids } => on_ids("ENQUEUE", ids),
-        Request::Nack { ids, failure } => {
-            let mut words = on_ids("NACK", ids);
-            words.option("DELAY", failure.delay.map(|delay| format!("{}ms", delay.0)));
-            if let Some(reason) = failure.reason {
-                words.add("REASON");
-                words.bytes(reason);
+        Request::Nack { ids, failure } => with_failure(on_ids("NACK", ids), failure),
+        Request::Fenced(fenced) => {
+            let begin = |name| {
+                let mut words = on_queue(name, &fenced.id.text());
+                words.option("TOKEN", Some(fenced.token));
+                words
+            };
+            match &fenced.act {
+                FencedAct::Ack { result } => with_text(begin("ACKJOB"), "RESULT", *result),
+                FencedAct::Nack(failure) => with_failure(begin("NACK"), failure),
+                FencedAct::Working { lease } => {
+                    let mut words = begin("WORKING");
+                    words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
+                    words
+                }
             }
-            words.option("DEAD", failure.dead.then_some(""));
-            words
         }
         Request::Dequeue { ids } => on_ids("DEQUEUE", ids),
         Request::Working { id, lease } => {
@@ -297,23 +304,40 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::Move { from, what } => {
             let mut words = on_queue("MOVE", from);
             match what {
-                MoveJobs::Start { to, count, rate } => {
+                MoveJobs::Start { to, count, rate, filter } => {
                     to.iter().for_each(|to| words.bytes(to));
                     words.option("COUNT", Some(*count).filter(|count| *count < u64::MAX));
                     words.option("RATE", Some(*rate).filter(|rate| *rate > 0));
+                    words = with_text(words, "WHERE", filter.as_deref().map(Filter::text));
                 }
                 MoveJobs::State => words.add("STATE"),
                 MoveJobs::Stop => words.add("STOP"),
             }
             words
         }
-        Request::QPurge { queue } => on_queue("QPURGE", queue),
+        Request::QPurge { queue, filter } => {
+            with_text(on_queue("QPURGE", queue), "WHERE", filter.as_deref().map(Filter::text))
+        }
         Request::Cancel { ids } => on_ids("CANCEL", ids),
         Request::Hello => Words::new("HELLO"),
         Request::Cluster(request) => cluster(request),
         Request::FlushAll => panic!("the shell alone makes this request"),
     };
     words.0
+}
+
+fn with_text(mut words: Words, option: &str, text: Option<&[u8]>) -> Words {
+    if let Some(text) = text {
+        words.add(option);
+        words.bytes(text);
+    }
+    words
+}
+
+fn with_failure(mut words: Words, failure: &Failure<'_>) -> Words {
+    words.option("DELAY", failure.delay.map(|delay| format!("{}ms", delay.0)));
+    words.option("DEAD", failure.dead.then_some(""));
+    with_text(words, "REASON", failure.reason)
 }
 
 fn qconf(request: &QConf<'_>) -> Words {
@@ -408,11 +432,7 @@ fn range(name: &str, queue: &[u8], (from, to): (Ctime, Ctime), filter: Option<&F
     // Padded, or short numbers would be milliseconds.
     words.option("FROM", Some(format!("{:020}", from.0)));
     words.option("TO", Some(format!("{:020}", to.0)));
-    if let Some(filter) = filter {
-        words.add("WHERE");
-        words.bytes(filter.text());
-    }
-    words
+    with_text(words, "WHERE", filter.map(Filter::text))
 }
 
 fn replay(queue: &[u8], what: &ReplayJobs<'_>) -> Words {
@@ -445,11 +465,7 @@ fn topic(request: &TopicRequest<'_>) -> Words {
     };
     let mut words = Words::new(name);
     names.into_iter().for_each(|name| words.bytes(name));
-    if let Some(filter) = filter {
-        words.add("WHERE");
-        words.bytes(filter.text());
-    }
-    words
+    with_text(words, "WHERE", filter.map(Filter::text))
 }
 
 fn unique(add: &AddUnique<'_>) -> Words {
@@ -525,6 +541,8 @@ fn getjob_options(wait: Wait, count: u64, with: With, lease: Option<Millis>) -> 
     }
     words.option("COUNT", Some(count));
     words.option("WITHCOUNTERS", with.counters.then_some(""));
+    words.option("WITHTOKEN", with.token.then_some(""));
+    words.option("WITHATTRS", with.extras.then_some(""));
     words.option("LEASE", lease.map(|lease| format!("{}ms", lease.0)));
     words.add("FROM");
     words

@@ -304,7 +304,7 @@ impl World {
                 queues,
                 count,
                 wait,
-                with: With { counters: true, extras: true },
+                with: With { counters: true, token: false, extras: true },
                 lease: None,
             }),
         );

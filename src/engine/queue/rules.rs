@@ -1,0 +1,115 @@
+//! What a queue was told about the order of its jobs, and the place in that order that follows for each job.
+
+use std::cmp::Reverse;
+
+use super::super::groups::GroupOrder;
+use super::super::job::{Job, JobIndex};
+use super::super::job_table::JobTable;
+use super::super::permits::Limits;
+use super::super::policy::Policy;
+use super::super::request::PauseState;
+use super::room::Room;
+use crate::types::Millis;
+use crate::types::extras::PRIORITY;
+use crate::types::value::{Value, ValueError, one};
+
+/// Which of the jobs with one priority is next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Order {
+    /// The oldest.
+    #[default]
+    Fifo,
+    /// The youngest.
+    Lifo,
+}
+
+impl Value for Order {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        const EXPECTED: &str = "fifo or lifo";
+        match one(words, EXPECTED)?.to_ascii_lowercase().as_slice() {
+            b"fifo" => Ok(Order::Fifo),
+            b"lifo" => Ok(Order::Lifo),
+            _ => Err(ValueError::Expected(EXPECTED)),
+        }
+    }
+
+    fn show(&self) -> Vec<u8> {
+        match self {
+            Order::Fifo => b"fifo".to_vec(),
+            Order::Lifo => b"lifo".to_vec(),
+        }
+    }
+}
+
+/// What a queue was told that decides which job is next, whether one may go, and whether one may come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Rules {
+    pub(super) order: Order,
+    /// So long a job waits for one step of priority. Zero: for ever.
+    aging: Millis,
+    pub(super) pause: PauseState,
+    pub(super) room: Room,
+    pub(super) limits: Limits,
+    /// How many jobs of a group workers may have at a time. Zero: any number.
+    pub(super) group_in_flight: u16,
+    group_order: GroupOrder,
+    is_fair: bool,
+    /// Whether the queue must notice that workers ask for its jobs.
+    watches_workers: bool,
+}
+
+/// The rules of a queue that was told nothing.
+impl Default for Rules {
+    fn default() -> Rules {
+        Rules::of(&Policy::DEFAULT)
+    }
+}
+
+impl Rules {
+    pub(super) fn of(policy: &Policy) -> Rules {
+        Rules {
+            order: policy.order,
+            aging: policy.aging.millis(),
+            pause: policy.pause,
+            room: Room::of(policy),
+            limits: Limits::of(policy),
+            group_in_flight: policy.group_in_flight,
+            group_order: policy.group_order,
+            is_fair: policy.fair,
+            watches_workers: !policy.idle_delete.is_zero(),
+        }
+    }
+
+    /// The turn of a job that is next in its group, or among the jobs without a group. `ticket` is the group's place in a fair round.
+    pub(super) fn turn(self, jobs: &JobTable, job: JobIndex, ticket: u64) -> Turn {
+        let (priority, job) = (priority_of(jobs, job), &jobs[job]);
+        match self.order {
+            _ if self.is_fair => ((0, Reverse(priority)), ticket),
+            Order::Fifo => (self.rank(priority, job), job.ctime.0),
+            Order::Lifo => (self.rank(priority, job), !job.ctime.0),
+        }
+    }
+
+    /// The rank of a job's lane while the job is its first one. Within a lane, ranks do not fall.
+    pub(super) fn rank(self, priority: i64, job: &Job) -> Rank {
+        let by_age = match self {
+            // That a job becomes more urgent while it waits is the same as that an urgent one counts as older.
+            Rules { aging: Millis(aging @ 1..), order: Order::Fifo, .. } => {
+                job.ctime.millis().0 as i64 - priority * aging as i64
+            }
+            _ => 0,
+        };
+        (by_age, Reverse(priority))
+    }
+}
+
+/// A lane's place among the others, and its priority.
+pub(super) type Rank = (i64, Reverse<i64>);
+
+/// Of the jobs that may go, the job with the least turn is next.
+pub(super) type Turn = (Rank, u64);
+
+/// What the producer said, else 0.
+pub(super) fn priority_of(jobs: &JobTable, job: JobIndex) -> i64 {
+    jobs.extras(&jobs[job]).integer(PRIORITY).unwrap_or(0)
+}

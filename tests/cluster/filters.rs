@@ -1,0 +1,42 @@
+//! MOVE and QPURGE with WHERE find their jobs on all nodes, and leave the other jobs where they are.
+
+use disque::types::Millis;
+
+use crate::net::Net;
+
+/// Three nodes; at each wait 1,200 jobs for `us`, and behind them 150 for `eu`.
+fn two_regions() -> Net {
+    let mut net = Net::cluster(3);
+    for place in 0..3 {
+        for (region, jobs) in [("us", 1200), ("eu", 150)] {
+            net.say(
+                place,
+                &format!("ADDJOBS q 1000 REPLICATE 2 ATTR region {region} BODIES{}", " x".repeat(jobs)),
+            );
+        }
+    }
+    net
+}
+
+#[test]
+fn move_takes_the_matches_of_all_nodes() {
+    let mut net = two_regions();
+    assert_eq!(net.say(0, "MOVE q europe WHERE \"region = eu\""), "+OK");
+    net.run(Millis(15_000));
+    assert!(net.say(0, "MOVE q STATE").contains("ended"));
+    assert_eq!(net.say(0, "QLEN europe"), ":450");
+    assert_eq!([0, 1, 2].map(|place| net.say(place, "QLEN q")), [":1200"; 3]);
+}
+
+#[test]
+fn a_purge_with_a_filter_reaches_a_node_that_was_away_and_spares_later_jobs() {
+    let mut net = two_regions();
+    net.freeze(2);
+    assert_eq!(net.say(0, "QPURGE q WHERE \"region = eu\""), "+OK");
+    net.add_job(0, "ADDJOB q later 1000 REPLICATE 1 ATTR region eu");
+    net.run(Millis(1000));
+    net.thaw(2);
+    net.run(Millis(30_000));
+    assert_eq!([0, 1, 2].map(|place| net.say(place, "QLEN q")), [":1201", ":1200", ":1200"]);
+    assert_eq!(net.jobs(), 2 * 3600 + 1);
+}
