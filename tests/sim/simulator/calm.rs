@@ -9,6 +9,7 @@ use disque::types::NodeId;
 use super::client::Role;
 use super::ledger::{self, queue_name};
 use super::plan::{Kind, MS, SECOND};
+use super::plays;
 use super::world::{Event, World};
 
 const OPERATE_EVERY: u64 = 5 * SECOND;
@@ -84,8 +85,9 @@ impl World {
             if agreed && self.now >= self.calm_since + PATIENCE {
                 self.judge_meetings();
             }
+            let winds_up = agreed && self.now >= self.calm_since + PATIENCE && self.wind_up_play();
             let over = self.now > self.calm_since + self.calm_limit();
-            let rests = agreed && self.is_at_rest();
+            let rests = agreed && !winds_up && self.is_at_rest();
             if self.has_rested(rests) || over {
                 return self.judge(agreed);
             }
@@ -179,6 +181,11 @@ impl World {
                 drop(self.ask(node, &[b"QCONF", b"SET", &queue_name(0), b"rate", ledger::RATE]));
             }
         }
+        if let Some(play) = plays::of(&self.plan).filter(|_| change == 1) {
+            for node in 0..self.nodes.len() {
+                play.setup().iter().for_each(|line| self.say(node, line));
+            }
+        }
         let node = change as usize % self.nodes.len();
         let (queue, retry) = (format!("policy.{}", change % 4), change.to_string());
         let (queue, retry) = (queue.as_bytes(), retry.as_bytes());
@@ -187,6 +194,25 @@ impl World {
         } else {
             drop(self.ask(node, &[b"QCONF", b"SET", queue, b"retry", retry]));
         }
+    }
+
+    fn say(&mut self, node: usize, line: &str) {
+        drop(self.ask(node, &plays::words(line).iter().map(Vec::as_slice).collect::<Vec<_>>()));
+    }
+
+    /// True if the operator has just done it: then the nodes have work again.
+    fn wind_up_play(&mut self) -> bool {
+        let Some(play) = plays::of(&self.plan) else { return false };
+        if std::mem::replace(&mut self.ledger.play.is_wound_up, true) {
+            return false;
+        }
+        for node in 0..self.nodes.len() {
+            for next in play.wind_up(&self.jobs_at(node)) {
+                self.ledger.play.sent(&next.about, self.now);
+                self.say(node, &next.line);
+            }
+        }
+        true
     }
 
     /// What a node knows of what all nodes are to know about queues.
@@ -215,7 +241,8 @@ impl World {
                 if queue.blocked > 0 {
                     workers.insert(queue.name.clone());
                 }
-                if let Some(oldest) = queue.oldest {
+                // The oldest job may be one that waits for its turn in its group.
+                if let Some(oldest) = queue.oldest.filter(|_| queue.holdups.behind_groups == 0) {
                     let first = jobs.entry(queue.name).or_insert(oldest);
                     *first = oldest.min(*first);
                 }
@@ -292,6 +319,14 @@ impl World {
             }
         }
         self.ledger.judge_the_end(now);
+        self.ledger.counts.keys = self.ledger.names.key_counts();
+        if let Some(play) = plays::of(&self.plan) {
+            self.ledger.counts.plays.insert(play.queues()[0].to_owned(), 1);
+            let mut numbers = 0..self.ledger.play.jobs.len();
+            self.ledger.judge_play(&self.plan, now, |court| {
+                numbers.try_for_each(|number| play.judge_at_rest(court, number))
+            });
+        }
         let traced = self.traced();
         self.ledger.judge_traces(&traced, now, &self.plan);
         for node in 0..self.nodes.len() {

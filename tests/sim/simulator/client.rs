@@ -7,6 +7,7 @@ use super::chance::Chance;
 use super::ledger::{self, Id, Ledger, Wish};
 use super::names::{self, Wish as Name};
 use super::plan::{MS, Plan, SECOND};
+use super::plays::{self, About, Delivery, Move, Play};
 use super::resp::{self, Value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub enum Role {
     Worker,
     /// Uses keys and schedules; see `names.rs`.
     Namer,
+    /// Uses one more feature; see `plays/`.
+    Player,
     /// A worker of the calm at the end: takes everything, acknowledges at once.
     Drainer,
 }
@@ -42,6 +45,7 @@ enum Asked {
     /// NACK with DELAY: how long the job is to wait.
     HoldBack(Id, u64),
     Named(Name),
+    Played(About),
     Other,
 }
 
@@ -81,6 +85,8 @@ pub struct Client {
     chance: Chance,
     asked: Asked,
     hand: VecDeque<Held>,
+    /// What it has yet to do for the jobs of the play.
+    moves: VecDeque<Move>,
     next_think: u64,
     /// Of the calm: it has ended the schedule.
     ended_schedule: bool,
@@ -99,6 +105,7 @@ impl Client {
             chance,
             asked: Asked::Other,
             hand: VecDeque::new(),
+            moves: VecDeque::new(),
             next_think: 0,
             ended_schedule: false,
         }
@@ -116,8 +123,45 @@ impl Client {
         match self.role {
             Role::Producer => self.produce(now, plan, ledger),
             Role::Namer => self.use_names(now, plan),
+            Role::Player => self.play(now, plan, ledger),
             Role::Worker | Role::Drainer => self.work(now, plan, ledger),
         }
+    }
+
+    /// Produces and works by turns, at one node after the other: some hundred requests, however long the storm is.
+    fn play(&mut self, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
+        let play = plays::of(plan).expect("only seeds with a play have players");
+        if now < self.next_think {
+            return Act::Sleep(self.next_think - now);
+        }
+        self.next_think = now
+            + self.chance.spread(10 * MS, if self.moves.is_empty() { plan.storm / 30 } else { 2 * SECOND });
+        let next = match self.moves.pop_front() {
+            Some(next) => next,
+            None if self.chance.permille(200) => {
+                self.node = self.chance.below(plan.nodes as u64) as usize;
+                return Act::HangUp(0);
+            }
+            None if self.chance.permille(400) => play.produce(&mut ledger.play, &mut self.chance, now),
+            None => {
+                let line = format!(
+                    "GETJOB TIMEOUT 1000 COUNT 5 WITHTOKEN WITHATTRS FROM {}",
+                    play.queues().join(" ")
+                );
+                Move { line, about: About::Fetch }
+            }
+        };
+        self.make_move(next, now, plan, ledger)
+    }
+
+    fn make_move(&mut self, next: Move, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
+        ledger.play.sent(&next.about, now);
+        self.asked = Asked::Played(next.about);
+        let words = plays::words(&next.line);
+        Act::Send(
+            resp::request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()),
+            plan.patience.max(3 * SECOND),
+        )
     }
 
     /// Asks one node after the other.
@@ -217,6 +261,9 @@ impl Client {
     }
 
     fn work(&mut self, now: u64, plan: &Plan, ledger: &mut Ledger) -> Act {
+        if let Some(next) = self.moves.pop_front() {
+            return self.make_move(next, now, plan, ledger);
+        }
         let due = (0..self.hand.len()).find(|at| self.hand[*at].due <= now);
         if let Some(at) = due {
             return self.act_on(at, now, plan, ledger);
@@ -262,7 +309,7 @@ impl Client {
         if self.chance.permille(300) {
             args.push(b"WITHCOUNTERS".to_vec());
         }
-        args.push(b"WITHATTRS".to_vec());
+        args.extend([b"WITHTOKEN".to_vec(), b"WITHATTRS".to_vec()]);
         args.push(b"FROM".to_vec());
         let all = drains || self.chance.permille(700);
         let first = self.chance.below(plan.queues) as u8;
@@ -273,6 +320,12 @@ impl Client {
         }
         if drains {
             args.extend(names::QUEUES.map(<[u8]>::to_vec));
+            args.extend(
+                plays::of(plan)
+                    .into_iter()
+                    .flat_map(|play| play.queues())
+                    .map(|queue| queue.as_bytes().to_vec()),
+            );
         }
         (args, wait)
     }
@@ -404,12 +457,19 @@ impl Client {
                     ledger.violate(now, "two jobs of one key", why);
                 }
             }
-            (Asked::Get | Asked::Named(Name::Ticks), Value::Array(jobs)) => {
+            (Asked::Get | Asked::Named(Name::Ticks) | Asked::Played(About::Fetch), Value::Array(jobs)) => {
                 let queue_and_body = |job: &Value<'_>| {
                     Some((job.items()[0].bytes()?.to_vec(), job.items()[2].bytes()?.to_vec()))
                 };
                 ledger.judge_order(jobs.iter().filter_map(queue_and_body), now, plan);
                 jobs.iter().for_each(|job| self.take(job, sent, now, plan, ledger));
+            }
+            (Asked::Played(about), _) => {
+                ledger.play.answered(&about, value, now);
+                if let (About::Add(numbers), Value::Status(id), Some(play)) = (about, value, plays::of(plan))
+                {
+                    self.moves.extend(play.added(numbers.start, &ledger::text(id)));
+                }
             }
             (Asked::Ack(id), Value::Int(_)) => ledger.ack_told(&id, sent),
             (Asked::FastAck(id), Value::Int(_)) => ledger.fast_ack_told(&id, sent),
@@ -428,6 +488,14 @@ impl Client {
         let (queue, id, body) = (part(queue), part(id), part(body));
         if names::QUEUES.contains(&queue.as_slice()) {
             return self.take_named(job, &queue, &id, now, plan, ledger);
+        }
+        if let Some(play) =
+            plays::of(plan).filter(|play| play.queues().iter().any(|name| name.as_bytes() == queue))
+        {
+            let delivery = Delivery::read(job, sent);
+            ledger.judge_play(plan, now, |court| play.judge(court, &delivery));
+            self.moves.extend(play.work(&delivery, self.role == Role::Drainer, &mut self.chance));
+            return ledger.play.delivered(delivery);
         }
         let number = ledger.delivered(self.node, &queue, &id, &body, sent, now);
         ledger.judge_rate(&queue, sent, now, plan);
@@ -511,7 +579,7 @@ impl Client {
 
     /// Whether it has no job to work on, and no request that may bring one or acknowledges one.
     pub fn has_empty_hands(&self) -> bool {
-        self.hand.is_empty() && (!self.waits || self.waits_for_jobs())
+        self.hand.is_empty() && self.moves.is_empty() && (!self.waits || self.waits_for_jobs())
     }
 }
 

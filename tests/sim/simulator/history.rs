@@ -42,8 +42,16 @@ impl History {
 
     /// The kinds that were active, or might still be felt, at some time in between; as bits.
     pub fn between(&self, from: u64, to: u64) -> u64 {
-        let felt = |span: &&Span| span.begin <= to && span.end.saturating_add(AFTERMATH) >= from;
-        self.spans.iter().filter(felt).fold(0, |mask, span| mask | 1 << span.kind as u8)
+        self.felt(from, to).fold(0, |mask, span| mask | 1 << span.kind as u8)
+    }
+
+    /// How many of those faults are of these kinds.
+    pub fn count(&self, kinds: &[Kind], from: u64, to: u64) -> usize {
+        self.felt(from, to).filter(|span| kinds.contains(&span.kind)).count()
+    }
+
+    fn felt(&self, from: u64, to: u64) -> impl Iterator<Item = &Span> {
+        self.spans.iter().filter(move |span| span.begin <= to && span.end.saturating_add(AFTERMATH) >= from)
     }
 
     /// For how long in all, each fault for itself, something was active in between.

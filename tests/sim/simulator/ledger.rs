@@ -35,6 +35,7 @@ use super::chance::mix;
 use super::history::History;
 use super::names::Names;
 use super::plan::{Kind, MS, OLDEST_BYTES, Plan, SECOND};
+use super::plays::{Book, Court, Verdict};
 
 pub type Id = [u8; 40];
 
@@ -179,6 +180,10 @@ pub struct Counts {
     /// Copies of jobs with several that were seen when all was well again, and those that no other holder knew of.
     pub copies_seen: u64,
     pub copies_unknown: u64,
+    /// Keys, and those that had a second job, by cause.
+    pub keys: BTreeMap<String, u64>,
+    /// Storms by their play.
+    pub plays: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -193,6 +198,7 @@ pub struct Ledger {
     pub violations: Vec<Violation>,
     pub history: History,
     pub names: Names,
+    pub play: Book,
     /// Queues that are paused in output at a node, and since when.
     paused_out: BTreeMap<(usize, u8), u64>,
     paused_in: BTreeMap<(usize, u8), u64>,
@@ -237,13 +243,18 @@ pub fn priority(number: usize, plan: &Plan) -> Option<i64> {
 /// The rate that the first queue is limited to in some plans, and the span over which deliveries are counted.
 pub const RATE: &[u8] = b"20/m";
 const RATE_SPAN: u64 = 120 * SECOND;
-/// Half as many again as the rate allows in that time: nodes that end take the home's books with them, and messages are late.
+/// What the rate allows in that time, and one job more.
+const USUAL_IN_SPAN: usize = 41;
+/// Under any number of faults, half as many again as the rate allows in that time: nodes that end take the home's books with them, and messages are late.
 const MOST_IN_SPAN: usize = 60;
 
-/// Whether the first queue is limited. Nodes must not lose what they were told about it.
+/// Whether the first queue is limited. The nodes must be one cluster, and must not lose what they were told about the queue.
 pub fn has_rate(plan: &Plan) -> bool {
-    let forgets = [Kind::Join, Kind::Merge, Kind::NewId, Kind::Flush, Kind::Forget];
-    plan.rc1 == 0 && plan.seed % 4 == 1 && !plan.faults.iter().any(|fault| forgets.contains(&fault.kind))
+    let forgets = [Kind::NewId, Kind::Flush, Kind::Forget];
+    plan.rc1 == 0
+        && plan.second_cluster == 0
+        && plan.seed % 4 == 1
+        && !plan.faults.iter().any(|fault| forgets.contains(&fault.kind))
 }
 
 fn number_in(body: &[u8]) -> Option<usize> {
@@ -376,9 +387,18 @@ impl Ledger {
         }
         self.limited.push(sent);
         self.limited.retain(|before| before + RATE_SPAN > sent);
-        if self.limited.len() > MOST_IN_SPAN {
+        // As the manual says: one job for each node that becomes the home, and for each worker whose permit was held up.
+        let faults = self.history.count(&Kind::ALL, sent.saturating_sub(RATE_SPAN), sent);
+        if self.limited.len() > MOST_IN_SPAN.min(USUAL_IN_SPAN + faults * (plan.nodes + plan.workers)) {
             let text = format!("{} jobs in {} s", self.limited.len(), RATE_SPAN / SECOND);
             self.violate(now, "more jobs than the rate allows", text);
+        }
+    }
+
+    /// Lets the judge of a play speak.
+    pub fn judge_play(&mut self, plan: &Plan, now: u64, judge: impl FnOnce(&Court<'_>) -> Verdict) {
+        if let Err((promise, what)) = judge(&Court { book: &self.play, history: &self.history, plan, now }) {
+            self.violate(now, promise, what);
         }
     }
 

@@ -19,6 +19,7 @@
 //! | `calm.rs`, `quiet.rs` | the end: everything must come to rest, and say little then |
 //! | `ledger.rs`, `history.rs` | what was promised, and what excuses a breach |
 //! | `names.rs` | one job for each key, and for each time of a schedule |
+//! | `plays/` | groups, topics, batches, prepared jobs, purges and replays, each with its judge |
 //! | `views.rs` | what nodes know of jobs, compared with what they knew and with each other |
 //! | `coverage.rs`, `trace.rs`, `report.rs` | what was reached, what happened, what it sums up to |
 //! | `shrink.rs` | the smallest schedule that still fails |
@@ -45,6 +46,7 @@ mod names;
 mod node;
 mod people;
 pub mod plan;
+pub mod plays;
 mod process;
 mod quiet;
 pub mod report;

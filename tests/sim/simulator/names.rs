@@ -74,6 +74,8 @@ pub struct Names {
     keys: BTreeMap<u64, (Id, u64)>,
     ticks: BTreeMap<Vec<u8>, (Id, u64)>,
     pub answers: u64,
+    /// The keys that had a second job, and the fault that explains it best.
+    pub doubled: BTreeMap<u64, Kind>,
 }
 
 /// What the client asks for.
@@ -119,12 +121,24 @@ fn mask(kinds: &[Kind]) -> u64 {
 }
 
 impl Names {
+    /// How many keys there were in all, and how many had a second job, by cause.
+    pub fn key_counts(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::from([("in all".to_owned(), self.keys.len() as u64)]);
+        self.doubled
+            .values()
+            .for_each(|cause| *counts.entry(format!("doubled: {cause:?}")).or_default() += 1);
+        counts
+    }
+
     /// A node has told which job has the key.
     pub fn has_key(&mut self, key: u64, id: Id, history: &History, now: u64) -> Option<String> {
         self.answers += 1;
         let (first, since) = *self.keys.entry(key).or_insert((id, now));
-        let excused = history.between(since, now) & mask(&EXCUSES_KEYS) != 0;
-        (first != id && !excused)
+        let excuse = History::chief(history.between(since, now) & mask(&EXCUSES_KEYS));
+        if let Some(cause) = excuse.filter(|_| first != id) {
+            self.doubled.entry(key).or_insert(cause);
+        }
+        (first != id && excuse.is_none())
             .then(|| format!("key {key} has the jobs {} and {}", text(&first), text(&id)))
     }
 

@@ -148,7 +148,9 @@ impl World {
             }
             Value::Nil if self.clients[client].waits_for_jobs() => self.coverage.mark("no job in time"),
             Value::Array(jobs) if self.clients[client].waits_for_jobs() => {
-                for job in jobs.iter().map(Value::items).filter(|job| job.len() == 7) {
+                for job in
+                    jobs.iter().map(Value::items).filter(|job| job.get(3) == Some(&Value::Bulk(b"nacks")))
+                {
                     if job[4] != Value::Int(0) {
                         self.coverage.mark("counted as nacked");
                     }

@@ -26,8 +26,9 @@ impl World {
         // policies along.
         let pings = 1 + span / (1000 * MS) + others * (1 + span / (self.plan.node_timeout_ms * MS / 2));
         // Workers that come and go are told of for each of their queues, and again as long as they wait.
-        let words =
-            nodes * pings + self.plan.queues * (nodes * others + 2 * (said.requests - before.requests));
+        let queues =
+            self.plan.queues + super::plays::of(&self.plan).map_or(0, |play| play.queues().len() as u64);
+        let words = nodes * pings + queues * (nodes * others + 2 * (said.requests - before.requests));
         let sums = [
             ("heartbeats", said.heartbeats - before.heartbeats, 2 * nodes * pings),
             ("other messages", said.others - before.others, words),

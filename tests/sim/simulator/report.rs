@@ -94,58 +94,10 @@ impl Totals {
         into.restored += from.restored;
         into.copies_seen += from.copies_seen;
         into.copies_unknown += from.copies_unknown;
-        for (cause, count) in &from.extra {
-            *into.extra.entry(cause.clone()).or_default() += count;
-        }
-    }
-
-    pub fn merge(&mut self, other: Totals) {
-        let Totals {
-            seeds,
-            failed,
-            simulated,
-            events,
-            messages,
-            faults,
-            counts,
-            coverage,
-            rests,
-            hash,
-            violations,
-        } = other;
-        self.seeds += seeds;
-        self.failed.extend(failed);
-        self.failed.sort_unstable();
-        self.simulated += simulated;
-        self.events += events;
-        self.messages += messages;
-        self.faults += faults;
-        self.rests.extend(rests);
-        self.hash ^= hash;
-        self.coverage.add(&coverage);
-        for (kind, count) in violations {
-            *self.violations.entry(kind).or_default() += count;
-        }
-        let into = &mut self.counts;
-        into.adds += counts.adds;
-        into.told += counts.told;
-        into.refused += counts.refused;
-        into.unknown += counts.unknown;
-        into.deliveries += counts.deliveries;
-        into.acks += counts.acks;
-        into.operations += counts.operations;
-        into.lost_beyond += counts.lost_beyond;
-        into.lost_unconfirmed += counts.lost_unconfirmed;
-        into.at_most_once += counts.at_most_once;
-        into.at_most_once_excused += counts.at_most_once_excused;
-        into.at_most_once_stale += counts.at_most_once_stale;
-        into.restarts += counts.restarts;
-        into.restarts_whole += counts.restarts_whole;
-        into.restored += counts.restored;
-        into.copies_seen += counts.copies_seen;
-        into.copies_unknown += counts.copies_unknown;
-        for (cause, count) in counts.extra {
-            *into.extra.entry(cause).or_default() += count;
+        for (sums, counts) in
+            [(&mut into.extra, &from.extra), (&mut into.keys, &from.keys), (&mut into.plays, &from.plays)]
+        {
+            counts.iter().for_each(|(name, count)| *sums.entry(name.clone()).or_default() += count);
         }
     }
 
@@ -190,6 +142,8 @@ impl Totals {
             "copies_seen": counts.copies_seen,
             "copies_no_other_holder_knows": counts.copies_unknown,
             "extra_deliveries": map(counts.extra.iter().map(|(cause, n)| (cause.clone(), *n)).collect()),
+            "keys": counts.keys,
+            "plays": counts.plays,
             "faults": self.faults,
             "faults_per_seed": round(self.faults as f64 / self.seeds.max(1) as f64),
             "faults_by_kind": map(self.coverage.faults().iter().map(|(kind, n)| (format!("{kind:?}"), *n)).collect()),

@@ -13,12 +13,12 @@ use super::client::{Client, Role};
 use super::clock::NodeClock;
 use super::coverage::Coverage;
 use super::ledger::Ledger;
-use super::names;
 use super::node::Node;
 use super::plan::{Kind, MS, Plan, SECOND};
 use super::quiet::Said;
 use super::trace::{Talk, Trace};
 use super::wire::{Conn, Net};
+use super::{names, plays};
 
 /// Something to come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -206,6 +206,11 @@ impl World {
         if names::is_played(&self.plan) {
             for home in [0, self.plan.nodes - 1] {
                 self.add_client(Role::Namer, home, 6 * SECOND);
+            }
+        }
+        if plays::of(&self.plan).is_some() {
+            for home in [0, self.plan.nodes - 1] {
+                self.add_client(Role::Player, home, 15 * SECOND);
             }
         }
         for (index, fault) in self.plan.faults.clone().into_iter().enumerate() {

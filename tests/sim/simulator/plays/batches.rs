@@ -1,0 +1,36 @@
+//! Batches: workers get all jobs of an ADDJOBS or none, and all if the producer was told their IDs.
+
+use super::super::chance::Chance;
+use super::{Book, Court, Delivery, Move, Play, TERMS, Verdict, demand};
+
+const SIZE: usize = 3;
+
+pub struct Batches;
+
+impl Play for Batches {
+    fn queues(&self) -> &'static [&'static str] {
+        &["batches"]
+    }
+
+    fn produce(&self, book: &mut Book, _: &mut Chance, now: u64) -> Move {
+        book.add(SIZE, now, |first| {
+            format!("ADDJOBS batches 2000 {TERMS} BODIES {first} {} {}", first + 1, first + 2)
+        })
+    }
+
+    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
+        court.must_be_one_job(delivery)
+    }
+
+    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
+        court.must_be_delivered(number, "batches")?;
+        let (job, first) = (&court.book.jobs[number], &court.book.jobs[number - number % SIZE]);
+        let is_whole = job.deliveries.is_empty() == first.deliveries.is_empty();
+        // A batch that was not confirmed may have had one copy only.
+        let may_have_lost =
+            court.faults(super::KILLS, job.asked_at) + court.faults(super::LOSSES, job.asked_at) > 0;
+        demand(is_whole || may_have_lost, "part of a batch", || {
+            format!("job {number} and the first of its batch differ")
+        })
+    }
+}

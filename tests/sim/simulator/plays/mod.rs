@@ -1,0 +1,273 @@
+//! Plays: two clients use one feature on queues of its own, beside the producers and workers of the storm, and a judge holds the
+//! feature to its promise. Each seed has one play.
+//!
+//! The body of each job is its number in the [`Book`], which notes what the clients were told.
+
+mod batches;
+mod groups;
+mod prepared;
+mod purge;
+mod replay;
+mod topics;
+
+use disque::aof::SyncPolicy;
+use disque::engine::JobDetails;
+
+use super::chance::Chance;
+use super::history::History;
+use super::plan::{Kind, Plan};
+use super::resp::Value;
+
+/// What all jobs of plays are added with. No clock jumps as far as their time to live.
+const TERMS: &str = "RETRY 10 TTL 300d";
+
+/// Faults that take away what a node knows, whatever its file promises.
+const LOSSES: &[Kind] = &[
+    Kind::Flush,
+    Kind::NewId,
+    Kind::Forget,
+    Kind::DiskLost,
+    Kind::BitFlip,
+    Kind::SyncFails,
+    Kind::DiskBroken,
+    Kind::DiskFull,
+];
+/// Faults that end a process.
+const KILLS: &[Kind] = &[Kind::Crash, Kind::PowerLoss, Kind::CrashMidStep, Kind::CrashAgain, Kind::DiskStop];
+/// Faults during which a node that runs does not hear another one, or hears it late.
+const CUTS: &[Kind] = &[
+    Kind::Delay,
+    Kind::Loss,
+    Kind::OneWayCut,
+    Kind::PairCut,
+    Kind::Halves,
+    Kind::Bridge,
+    Kind::Flapping,
+    Kind::Pause,
+    Kind::Freeze,
+    Kind::Slow,
+];
+
+/// The name of a broken promise, and what happened.
+pub type Verdict = Result<(), (&'static str, String)>;
+
+/// One feature in use.
+pub trait Play {
+    /// The queues from which its workers fetch.
+    fn queues(&self) -> &'static [&'static str];
+    /// What the operator tells every node before the first fault.
+    fn setup(&self) -> &'static [&'static str] {
+        &[]
+    }
+    /// The next request of a producer.
+    fn produce(&self, book: &mut Book, chance: &mut Chance, now: u64) -> Move;
+    /// What the producer does once it has the ID of its job.
+    fn added(&self, _number: usize, _id: &str) -> Option<Move> {
+        None
+    }
+    /// What a worker does with a job.
+    fn work(&self, delivery: &Delivery, _is_calm: bool, _chance: &mut Chance) -> Vec<Move> {
+        vec![delivery.ack()]
+    }
+    /// What the operator tells a node with these jobs once the cluster is whole after the storm.
+    fn wind_up(&self, _jobs: &[JobDetails]) -> Vec<Move> {
+        Vec::new()
+    }
+    /// Judges a delivery that is not in the book yet.
+    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict;
+    /// Judges one entry of the book when all is at rest.
+    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
+        court.must_be_delivered(number, self.queues()[0])
+    }
+}
+
+/// The play of a seed. Nodes of RC1 know none of the features, and two clusters promise nothing about each other's jobs.
+pub fn of(plan: &Plan) -> Option<&'static dyn Play> {
+    (plan.rc1 == 0 && plan.second_cluster == 0).then_some(match plan.seed % 7 {
+        _ if is_durable(plan) && plan.seed % 5 < 4 => &groups::STRICT,
+        0 | 1 => &groups::SOFT,
+        2 => &topics::Topics,
+        3 => &batches::Batches,
+        4 => &prepared::Prepared,
+        5 => &purge::Purge,
+        _ => &replay::Replay,
+    })
+}
+
+/// Whether no node forgets anything when it is killed.
+fn is_durable(plan: &Plan) -> bool {
+    plan.logs.iter().all(|log| *log == Some(SyncPolicy::Always))
+}
+
+/// A request of a play.
+#[derive(Clone, Debug)]
+pub struct Move {
+    /// Blanks part the arguments; `_` is a blank within an argument.
+    pub line: String,
+    pub about: About,
+}
+
+/// What the book notes of a request and its reply.
+#[derive(Clone, Debug)]
+pub enum About {
+    /// Adds the jobs with these numbers.
+    Add(std::ops::Range<usize>),
+    Fetch,
+    /// Acknowledges a job of this entry in a queue.
+    Ack(usize, String),
+    /// Commits the job.
+    Commit(usize),
+    /// The order with this number in the book, which is about a whole queue.
+    Order(usize),
+    Nothing,
+}
+
+pub fn words(line: &str) -> Vec<Vec<u8>> {
+    line.split(' ').map(|word| word.replace('_', " ").into_bytes()).collect()
+}
+
+/// A job that a worker got.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    pub number: usize,
+    pub queue: String,
+    pub id: String,
+    pub token: i64,
+    /// The value of the last attribute.
+    pub attribute: String,
+    /// When the node wrote the reply.
+    pub sent: u64,
+}
+
+impl Delivery {
+    /// Reads a row of GETJOB WITHTOKEN WITHATTRS.
+    pub fn read(row: &Value<'_>, sent: u64) -> Delivery {
+        let text = |value: &Value<'_>| super::ledger::text(value.bytes().unwrap_or_default());
+        let [queue, id, body, .., Value::Int(token), _, attributes] = row.items() else {
+            panic!("{row:?} is no job")
+        };
+        let (number, attribute) =
+            (text(body).parse().expect("bodies are numbers"), attributes.items().last().map(text));
+        Delivery {
+            number,
+            queue: text(queue),
+            id: text(id),
+            token: *token,
+            attribute: attribute.unwrap_or_default(),
+            sent,
+        }
+    }
+
+    fn ack(&self) -> Move {
+        Move { line: format!("ACKJOB {}", self.id), about: About::Ack(self.number, self.queue.clone()) }
+    }
+}
+
+/// What is known of one job that a producer has asked for, or of one order.
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    asked_at: u64,
+    confirmed_at: Option<u64>,
+    deliveries: Vec<Delivery>,
+    /// When a worker first sent an acknowledgement, and a producer a commit.
+    ack_sent_at: Option<u64>,
+    commit_sent_at: Option<u64>,
+    /// The queues whose jobs a node has confirmed as acknowledged, and when.
+    acked: Vec<(String, u64)>,
+}
+
+impl Entry {
+    fn was_delivered_from(&self, queue: &str) -> bool {
+        self.deliveries.iter().any(|delivery| delivery.queue == queue)
+    }
+
+    /// Whether its client had the answer before the other request was sent.
+    fn precedes(&self, other: &Entry) -> bool {
+        self.confirmed_at.is_some_and(|at| at <= other.asked_at)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Book {
+    pub jobs: Vec<Entry>,
+    orders: Vec<Entry>,
+    pub is_wound_up: bool,
+}
+
+impl Book {
+    /// A request that adds so many jobs; `line` gets the number of the first.
+    fn add(&mut self, count: usize, now: u64, line: impl FnOnce(usize) -> String) -> Move {
+        let first = self.jobs.len();
+        self.jobs.resize(first + count, Entry { asked_at: now, ..Entry::default() });
+        Move { line: line(first), about: About::Add(first..first + count) }
+    }
+
+    pub fn sent(&mut self, about: &About, now: u64) {
+        match about {
+            About::Ack(number, _) => _ = self.jobs[*number].ack_sent_at.get_or_insert(now),
+            About::Commit(number) => _ = self.jobs[*number].commit_sent_at.get_or_insert(now),
+            _ => {}
+        }
+    }
+
+    pub fn answered(&mut self, about: &About, reply: &Value<'_>, now: u64) {
+        match (about, reply) {
+            (_, Value::Error(_)) => {}
+            (About::Add(numbers), _) => {
+                self.jobs[numbers.clone()].iter_mut().for_each(|job| job.confirmed_at = Some(now))
+            }
+            (About::Order(number), _) => self.orders[*number].confirmed_at = Some(now),
+            (About::Ack(number, queue), Value::Int(1)) => self.jobs[*number].acked.push((queue.clone(), now)),
+            _ => {}
+        }
+    }
+
+    pub fn delivered(&mut self, delivery: Delivery) {
+        self.jobs[delivery.number].deliveries.push(delivery);
+    }
+}
+
+/// All that a judge knows.
+pub struct Court<'a> {
+    pub book: &'a Book,
+    pub history: &'a History,
+    pub plan: &'a Plan,
+    pub now: u64,
+}
+
+impl Court<'_> {
+    /// How many such faults could be felt from a time until now.
+    fn faults(&self, kinds: &[Kind], since: u64) -> usize {
+        self.history.count(kinds, since, self.now)
+    }
+
+    /// Whether faults since then can have taken all copies of a job: two, but for a node that is alone.
+    fn may_have_lost(&self, since: u64) -> bool {
+        let kills = if is_durable(self.plan) { 0 } else { self.faults(KILLS, since) };
+        let losses = kills + self.faults(LOSSES, since);
+        // A node with a new identity, or one that was emptied, is alone or knows no policy for a moment.
+        self.faults(&[Kind::NewId, Kind::Flush, Kind::Forget], since) > 0
+            || (losses > 0 && losses + self.faults(&[Kind::Leave], since) >= self.plan.nodes.min(2))
+    }
+
+    fn must_be_delivered(&self, number: usize, queue: &str) -> Verdict {
+        let job = &self.book.jobs[number];
+        let is_kept =
+            job.confirmed_at.is_none() || job.was_delivered_from(queue) || self.may_have_lost(job.asked_at);
+        demand(is_kept, "job of a play lost", || format!("job {number} never came from {queue}"))
+    }
+
+    /// All deliveries of an entry from one queue are one job. Without a fault, none follows the acknowledgement.
+    fn must_be_one_job(&self, delivery: &Delivery) -> Verdict {
+        let Delivery { number, queue, id, sent, .. } = delivery;
+        let job = &self.book.jobs[*number];
+        let has_one_id = job.deliveries.iter().all(|other| other.queue != *queue || other.id == *id);
+        let was_done = job.acked.iter().any(|(other, at)| other == queue && at + super::plan::SECOND < *sent);
+        let is_once = has_one_id && (!was_done || self.faults(&Kind::ALL, job.asked_at) > 0);
+        demand(is_once, "job of a play doubled", || format!("job {number} came again from {queue}, as {id}"))
+    }
+}
+
+fn demand(holds: bool, promise: &'static str, what: impl FnOnce() -> String) -> Verdict {
+    if holds { Ok(()) } else { Err((promise, what())) }
+}

@@ -1,0 +1,61 @@
+//! Prepared jobs: workers get the jobs whose transactions were committed, and no others.
+//!
+//! The transactions with even numbers commit. Every third producer dies before it tells the server.
+
+use disque::engine::JobDetails;
+use disque::types::extras::PREPARED;
+
+use super::super::chance::Chance;
+use super::{About, Book, Court, Delivery, Move, Play, TERMS, Verdict, demand};
+
+pub struct Prepared;
+
+/// Tells the server how a transaction ended.
+fn outcome(number: usize, id: &str) -> Move {
+    match number % 2 {
+        0 => Move { line: format!("ENQUEUE {id}"), about: About::Commit(number) },
+        _ => Move { line: format!("CANCEL {id}"), about: About::Nothing },
+    }
+}
+
+impl Play for Prepared {
+    fn queues(&self) -> &'static [&'static str] {
+        &["prepared", "prepared.check"]
+    }
+
+    fn produce(&self, book: &mut Book, _: &mut Chance, now: u64) -> Move {
+        book.add(1, now, |number| format!("ADDJOB prepared {number} 2000 {TERMS} PREPARED 10s"))
+    }
+
+    fn added(&self, number: usize, id: &str) -> Option<Move> {
+        (!number.is_multiple_of(3)).then(|| outcome(number, id))
+    }
+
+    fn work(&self, delivery: &Delivery, _: bool, _: &mut Chance) -> Vec<Move> {
+        let answer =
+            (delivery.queue == "prepared.check").then(|| outcome(delivery.number, &delivery.attribute));
+        answer.into_iter().chain([delivery.ack()]).collect()
+    }
+
+    /// The next question about an old job may be an hour away.
+    fn wind_up(&self, jobs: &[JobDetails]) -> Vec<Move> {
+        let number = |job: &JobDetails| {
+            String::from_utf8_lossy(job.body.as_ref().expect("it is not over").bytes())
+                .parse()
+                .expect("bodies are numbers")
+        };
+        let undecided = jobs.iter().filter(|job| job.extras.get(PREPARED).is_some());
+        undecided.map(|job| outcome(number(job), &job.id.to_string())).collect()
+    }
+
+    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
+        let is_committed = court.book.jobs[delivery.number].commit_sent_at.is_some();
+        demand(is_committed || delivery.queue != "prepared", "delivered without commit", || {
+            format!("job {}", delivery.number)
+        })
+    }
+
+    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
+        if number % 2 == 1 { Ok(()) } else { court.must_be_delivered(number, "prepared") }
+    }
+}

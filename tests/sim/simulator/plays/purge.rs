@@ -1,0 +1,63 @@
+//! QPURGE: a purged job stays purged, and a job that was added later stays alive.
+//!
+//! A purge goes by the wall clocks, so it says nothing of the jobs that are nearer to it than the clocks are apart.
+
+use super::super::chance::Chance;
+use super::super::plan::{Kind, SECOND};
+use super::{About, Book, Court, Delivery, Entry, LOSSES, Move, Play, TERMS, Verdict, demand};
+
+/// How long a whole cluster needs until each node has compared its policies with each other node.
+const SPREADING: u64 = 40 * SECOND;
+
+pub struct Purge;
+
+/// How far the clocks of two nodes can be apart; `None` once a fault has moved them.
+fn skew(court: &Court<'_>) -> Option<u64> {
+    let drift = 2 * court.plan.drift_ppm * court.now / 1_000_000;
+    (court.faults(&[Kind::ClockJump, Kind::Drift, Kind::Freeze], 0) == 0)
+        .then_some(2 * court.plan.wall_skew + drift + SECOND / 100)
+}
+
+impl Play for Purge {
+    fn queues(&self) -> &'static [&'static str] {
+        &["purged"]
+    }
+
+    fn produce(&self, book: &mut Book, chance: &mut Chance, now: u64) -> Move {
+        if chance.permille(100) {
+            book.orders.push(Entry { asked_at: now, ..Entry::default() });
+            return Move { line: "QPURGE purged".to_owned(), about: About::Order(book.orders.len() - 1) };
+        }
+        book.add(1, now, |number| format!("ADDJOB purged {number} 2000 {TERMS} DELAY {}", number % 2 * 30))
+    }
+
+    /// During the storm only a purge ends a job.
+    fn work(&self, delivery: &Delivery, is_calm: bool, _: &mut Chance) -> Vec<Move> {
+        is_calm.then(|| delivery.ack()).into_iter().collect()
+    }
+
+    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
+        let (Some(skew), Some(added)) = (skew(court), court.book.jobs[delivery.number].confirmed_at) else {
+            return Ok(());
+        };
+        let has_spread = |at: u64| match court.faults(&Kind::ALL, at) {
+            0 => at + SECOND < delivery.sent,
+            _ => court.faults(LOSSES, at) == 0 && court.history.was_whole_for(SPREADING, at, delivery.sent),
+        };
+        let mut later = court.book.orders.iter().filter(|purge| added + skew < purge.asked_at);
+        demand(!later.any(|purge| purge.confirmed_at.is_some_and(has_spread)), "purged job is back", || {
+            format!("job {}", delivery.number)
+        })
+    }
+
+    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
+        let Some(skew) = skew(court) else { return Ok(()) };
+        let is_earlier =
+            |purge: &Entry| purge.confirmed_at.is_some_and(|at| at + skew < court.book.jobs[number].asked_at);
+        if court.book.orders.iter().all(is_earlier) {
+            court.must_be_delivered(number, "purged")
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Topics: each message becomes one job in each bound queue whose filter lets it pass, and none in the others.
+
+use super::super::chance::Chance;
+use super::{Book, Court, Delivery, Move, Play, TERMS, Verdict, demand};
+
+pub struct Topics;
+
+impl Play for Topics {
+    /// A node that has lost its bindings queues the message in the topic itself.
+    fn queues(&self) -> &'static [&'static str] {
+        &["all", "odd", "topic"]
+    }
+
+    fn setup(&self) -> &'static [&'static str] {
+        &["QBIND topic all", "QBIND topic gone", "QBIND topic odd WHERE rest_=_1", "QUNBIND topic gone"]
+    }
+
+    fn produce(&self, book: &mut Book, _: &mut Chance, now: u64) -> Move {
+        book.add(1, now, |number| format!("ADDJOB topic {number} 2000 {TERMS} ATTR rest {}", number % 2))
+    }
+
+    fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
+        let number = delivery.number;
+        demand(delivery.queue != "odd" || number % 2 == 1, "filter passed by", || {
+            format!("message {number} is not odd")
+        })?;
+        court.must_be_one_job(delivery)
+    }
+
+    fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {
+        self.queues()[..=number % 2].iter().try_for_each(|queue| court.must_be_delivered(number, queue))
+    }
+}
