@@ -18,6 +18,7 @@ export class Job {
     this.id = String(id);
     this.queue = String(queue);
     this.body = body;
+    this.token = Number(told.get('token') ?? 0);
     this.nacks = Number(told.get('nacks') ?? 0);
     this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
     const attributes = (told.get('attributes') ?? []).map(String);
@@ -37,11 +38,11 @@ export class Job {
   }
 
   ack() {
-    return this.#disque.ack(this.id);
+    return this.#disque.complete(this.id, undefined, { token: this.token });
   }
 
   nack(options) {
-    return this.#disque.nack(this.id, options);
+    return this.#disque.nack(this.id, { token: this.token, ...options });
   }
 
   working(options) {
@@ -92,7 +93,7 @@ export class Disque {
 
   async add(queue, body, options = {}) {
     const { timeout = 5000, delay, retry, ttl, replicate, maxLength, asynchronous, sync, attributes = {} } = options;
-    const { key, window, replace, keep } = options;
+    const { key, window, replace, keep, priority, group } = options;
     // The second one with a key finds the first.
     const sending = { patience: timeout, repeatable: key !== undefined };
     const words = ['ADDJOB', queue, typeof body === 'string' || Buffer.isBuffer(body) ? body : JSON.stringify(body), timeout];
@@ -102,6 +103,8 @@ export class Disque {
     if (replicate !== undefined) words.push('REPLICATE', replicate);
     if (maxLength !== undefined) words.push('MAXLEN', maxLength);
     if (key !== undefined) words.push('DEDUP', key);
+    if (priority !== undefined) words.push('PRIORITY', priority);
+    if (group !== undefined) words.push('GROUP', group);
     if (replace) words.push('REPLACE');
     if (asynchronous) words.push('ASYNC');
     if (sync) words.push('SYNC');
@@ -129,7 +132,7 @@ export class Disque {
       const withAttributes = !this.#lacking.has('WITHATTRS');
       const words = ['GETJOB', ...(wait > 0 ? ['TIMEOUT', wait] : ['NOHANG']), 'COUNT', count, 'WITHCOUNTERS'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
-      if (withAttributes) words.push('WITHATTRS');
+      if (withAttributes) words.push('WITHTOKEN', 'WITHATTRS');
       let rows;
       try {
         rows = await this.#send([...words, 'FROM', ...names], { patience: Math.max(wait, 0), repeatable: true, signal });
@@ -163,8 +166,9 @@ export class Disque {
     return this.#onJobs('ACKJOB', ids.flat());
   }
 
-  async complete(id, result) {
-    return Number(await this.#send(['ACKJOB', id, 'RESULT', result], { repeatable: true }));
+  async complete(id, result, { token } = {}) {
+    const words = ['ACKJOB', id, ...fence(token), ...(result === undefined ? [] : ['RESULT', result])];
+    return Number(await this.#send(words, { repeatable: true }));
   }
 
   async wait(ids, { timeout = 30_000 } = {}) {
@@ -190,9 +194,9 @@ export class Disque {
     return this.#onJobs('CANCEL', ids.flat());
   }
 
-  async nack(ids, { delay, reason, dead = false } = {}) {
+  async nack(ids, { delay, reason, dead = false, token } = {}) {
     const names = [ids].flat();
-    const options = [];
+    const options = fence(token);
     if (delay !== undefined) options.push('DELAY', duration(delay));
     if (dead) options.push('DEAD');
     if (reason !== undefined) options.push('REASON', reason);
@@ -242,6 +246,11 @@ export class Disque {
   [Symbol.dispose ?? Symbol.for('dispose')]() {
     this.close();
   }
+}
+
+/** Only jobs of groups have tokens. */
+function fence(token) {
+  return token ? ['TOKEN', token] : [];
 }
 
 function isSyntaxError(error) {

@@ -40,6 +40,10 @@ export interface AddOptions {
   replace?: boolean;
   /** The nodes remember for so long how it ended; see `wait`. */
   keep?: number;
+  /** Higher numbers go first: from -32768 to 32767. */
+  priority?: number;
+  /** Workers do the jobs of a group one after the other, in the order in which they were added. */
+  group?: string;
 }
 
 /** How a job ended, if it has. */
@@ -53,6 +57,8 @@ export interface End {
 }
 
 export interface NackOptions {
+  /** The token of the job: refused with STALE if another worker has got the job since. */
+  token?: number;
   /** Deliver it again after so long. */
   delay?: number;
   reason?: string;
@@ -72,6 +78,8 @@ export interface Job {
   readonly additionalDeliveries: number;
   /** 1 when it is delivered for the first time. */
   readonly attempt: number;
+  /** Grows with each delivery in the job's group; 0 without a group. `ack` and `nack` show it to the server. */
+  readonly token: number;
   readonly attributes: Record<string, string>;
   /** The body as JSON. */
   json(): any;
@@ -101,7 +109,7 @@ export class Disque {
   /** The jobs are done. */
   ack(...ids: (string | string[])[]): Promise<number>;
   /** The job is done, and this came out. Who waits for it gets it from any node. */
-  complete(id: string, result: string | Buffer): Promise<number>;
+  complete(id: string, result?: string | Buffer, options?: { token?: number }): Promise<number>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number }): Promise<End[]>;
   /** Adds a job and waits for what its worker returns; undefined if nothing came in time. */

@@ -130,7 +130,7 @@ export class Worker extends EventEmitter {
       ended.abort();
       this.#held.delete(job.id);
     }
-    if (typeof result === 'string' || Buffer.isBuffer(result)) await this.disque.complete(job.id, result);
+    if (typeof result === 'string' || Buffer.isBuffer(result)) await this.disque.complete(job.id, result, { token: job.token });
     else await job.ack();
     return true;
   }

@@ -14,6 +14,17 @@ async function open(t, ...options) {
 
 const refused = (code) => (error) => error instanceof Refused && error.code === code;
 
+test('an urgent group goes first, and its late worker is fenced', async (t) => {
+  const { disque } = await open(t);
+  await disque.add('q', 'plain');
+  const id = await disque.add('q', 'urgent', { group: 'g', priority: 1 });
+  const [late] = await disque.fetch('q');
+  await late.nack();
+  const [job] = await disque.fetch('q');
+  await assert.rejects(late.ack(), refused('STALE'));
+  assert.deepEqual([job.id, await job.ack()], [id, 1]);
+});
+
 test('a job goes through its life', async (t) => {
   const { disque } = await open(t);
   const id = await disque.add('q', { hello: 'world' }, { retry: 600_000, attributes: { tenant: 'blue' } });

@@ -53,7 +53,7 @@ class CeleryBroker(unittest.TestCase):
         wanted = {f"now-{number}": 1 for number in range(1000)} | {f"later-{number}": 1 for number in range(100)}
         eventually(lambda: wanted.keys() <= self.counts().keys(), "all are done")
         # What would be delivered again is neither waiting nor with a worker any more.
-        eventually(lambda: self.server.has_done("celery:priority-6"), "all are acknowledged")
+        eventually(lambda: self.server.has_done("celery"), "all are acknowledged")
         counts = self.counts()
         self.assertEqual({what: counts[what] for what in wanted}, wanted)
         self.assertTrue(all(self.at(f"later-{number}") >= begin + 4.9 for number in range(100)))
@@ -81,6 +81,15 @@ class CeleryBroker(unittest.TestCase):
         type(self).start_worker()
         eventually(lambda: self.counts()["killed"] == 1, "another worker does it")
         self.assertEqual(self.counts()["begin-killed"], 2)
+
+    def test_a_cancelled_message_does_not_end_the_renewal_of_other_leases(self) -> None:
+        with self.app.app.connection_for_write() as connection:
+            client, leases = connection.default_channel.disque, connection.transport.leases
+            cancelled, other = (client.add("leases", "x") for _ in range(2))
+            client.cancel(cancelled)
+            leases.due = {cancelled: (0.0, 60.0), other: (0.0, 60.0)}
+            leases.renew()
+            self.assertEqual(client.show(other)["state"], "active")
 
     def test_a_restarted_server_loses_nothing(self) -> None:
         for number in range(50):

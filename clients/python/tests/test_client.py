@@ -33,6 +33,16 @@ class Blocking(unittest.TestCase):
         self.assertIsNone(self.disque.show(id))
         self.assertEqual(self.disque.fetch("q", timeout=0), [])
 
+    def test_an_urgent_group_goes_first_and_its_late_worker_is_fenced(self) -> None:
+        self.disque.add("q", "plain")
+        id = self.disque.add("q", "urgent", group="g", priority=1)
+        [late] = self.disque.fetch("q")
+        self.disque.nack(id, token=late.token)
+        [job] = self.disque.fetch("q")
+        with self.assertRaises(disque.Stale):
+            self.disque.ack(id, token=late.token)
+        self.assertEqual((job.id, self.disque.ack(id, token=job.token)), (id, 1))
+
     def test_a_worker_says_how_long_it_needs(self) -> None:
         id = self.disque.add("q", "x", retry=600)
         [job] = self.disque.fetch("q", lease=0.2)

@@ -7,6 +7,7 @@ from .client import Disque
 from .errors import (
     AccessDenied,
     BadJobId,
+    Cancelled,
     DisqueError,
     Leaving,
     Loading,
@@ -17,6 +18,7 @@ from .errors import (
     QueuePaused,
     Refused,
     ReplyLost,
+    Stale,
     TooLate,
     Unreachable,
     Unsupported,
@@ -27,6 +29,7 @@ from .worker import GiveUp, TryAgain, Worker
 __all__ = [
     "AccessDenied",
     "BadJobId",
+    "Cancelled",
     "Disque",
     "DisqueError",
     "End",
@@ -41,6 +44,7 @@ __all__ = [
     "QueuePaused",
     "Refused",
     "ReplyLost",
+    "Stale",
     "TooLate",
     "TryAgain",
     "Unreachable",

@@ -54,6 +54,8 @@ class AddOptions(TypedDict, total=False):
     window: float | None
     replace: bool
     keep: float | None
+    priority: int | None
+    group: str | None
 
 
 class ConnectionFailed(Exception):
@@ -332,16 +334,19 @@ class Core:
         window: float | None = None,
         replace: bool = False,
         keep: float | None = None,
+        priority: int | None = None,
+        group: str | None = None,
     ) -> Call[str]:
         words: list[Word] = ["ADDJOB", queue, body, _milliseconds(timeout)]
         words += ["DEDUP", key] if key is not None else []
         words += ["REPLACE"] if replace else []
+        words += ["GROUP", group] if group is not None else []
         # The second one finds the first.
         repeatable = key is not None
         for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
             if value is not None:
                 words += [name, duration(value)]
-        for name, number in (("REPLICATE", replicate), ("MAXLEN", max_len)):
+        for name, number in (("REPLICATE", replicate), ("MAXLEN", max_len), ("PRIORITY", priority)):
             if number is not None:
                 words += [name, number]
         words += ["ASYNC"] if asynchronous else []
@@ -374,7 +379,7 @@ class Core:
             words += ["COUNT", count, "WITHCOUNTERS"]
             words += ["LEASE", duration(lease)] if lease is not None else []
             with_attributes = "WITHATTRS" not in self.lacking
-            words += ["WITHATTRS"] if with_attributes else []
+            words += ["WITHTOKEN", "WITHATTRS"] if with_attributes else []
             try:
                 rows = yield from self.command([*words, "FROM", *queues], patience=max(wait, 0), repeatable=True)
             except Refused as error:
@@ -385,8 +390,12 @@ class Core:
             if rows or wait <= 0:
                 return [_job(row) for row in rows or []]
 
-    def complete(self, id: str, result: str | bytes) -> Call[int]:
-        return int((yield from self.command(["ACKJOB", id, "RESULT", result], repeatable=True)))
+    def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
+        if not ids:
+            return 0
+        words: list[Word] = ["ACKJOB", *ids, *_fence(token)]
+        words += ["RESULT", result] if result is not None else []
+        return int((yield from self.command(words, repeatable=True)))
 
     def wait(self, ids: Sequence[str], timeout: float) -> Call[list[End]]:
         if not ids:
@@ -410,8 +419,8 @@ class Core:
             return 0
         return int((yield from self.command([name, *ids], repeatable=repeatable)))
 
-    def nack(self, ids: Sequence[str], delay: float | None, reason: str | None, dead: bool) -> Call[int]:
-        options: list[Word] = []
+    def nack(self, ids: Sequence[str], delay: float | None, reason: str | None, dead: bool, token: int) -> Call[int]:
+        options = _fence(token)
         options += ["DELAY", duration(delay)] if delay is not None else []
         options += ["DEAD"] if dead else []
         options += ["REASON", reason] if reason is not None else []
@@ -444,6 +453,11 @@ class Core:
         return {_text(name): _plain(value) for name, value in pairs}
 
 
+def _fence(token: int) -> list[Word]:
+    """Only jobs of groups have tokens."""
+    return ["TOKEN", token] if token else []
+
+
 def _refusal(error: redis.ResponseError) -> Refused:
     # The library takes the first word away where it knows it.
     known = {redis.OutOfMemoryError: "OOM", redis.exceptions.NoPermissionError: "NOPERM"}
@@ -463,6 +477,7 @@ def _job(row: list[Any]) -> Job:
         int(told.get("nacks", 0)),
         int(told.get("additional-deliveries", 0)),
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
+        int(told.get("token", 0)),
     )
 
 

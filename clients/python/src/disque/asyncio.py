@@ -17,7 +17,7 @@ from redis.backoff import NoBackoff
 
 from ._core import AddOptions, Address, Call, ConnectionFailed, Core, Word
 from ._work import FIRST_RENEWAL, WAIT, Functions, GiveUp, TryAgain, log, next_pause, reason
-from .errors import AccessDenied, DisqueError, NoSuchJob, TooLate, Unsupported
+from .errors import AccessDenied, Cancelled, DisqueError, NoSuchJob, TooLate, Unsupported
 from .jobs import End, Job
 
 __all__ = ["Disque", "GiveUp", "Job", "TryAgain", "Worker"]
@@ -124,13 +124,13 @@ class Disque:
         """
         return await self._run(self._core.fetch(queues, count, timeout, lease))
 
-    async def ack(self, *ids: str) -> int:
-        """The jobs are done. How many of them the node knew."""
-        return await self._run(self._core.on_jobs("ACKJOB", ids))
+    async def ack(self, *ids: str, token: int = 0) -> int:
+        """The jobs are done. How many of them the node knew. With the `token` of one job: raises `Stale` for a late worker."""
+        return await self._run(self._core.ack(ids, token))
 
-    async def complete(self, id: str, result: str | bytes) -> int:
+    async def complete(self, id: str, result: str | bytes, *, token: int = 0) -> int:
         """The job is done, and this came out. Who waits for it gets it from any node."""
-        return await self._run(self._core.complete(id, result))
+        return await self._run(self._core.ack([id], token, result))
 
     async def wait(self, *ids: str, timeout: float = 30.0) -> list[End]:
         """Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`."""
@@ -148,9 +148,9 @@ class Disque:
         """The same with fewer messages between nodes; during failures jobs may be delivered again."""
         return await self._run(self._core.on_jobs("FASTACK", ids))
 
-    async def nack(self, *ids: str, delay: float | None = None, reason: str | None = None, dead: bool = False) -> int:
+    async def nack(self, *ids: str, delay: float | None = None, reason: str | None = None, dead: bool = False, token: int = 0) -> int:
         """Gives jobs back that could not be done; see `disque.Disque.nack`."""
-        return await self._run(self._core.nack(ids, delay, reason, dead))
+        return await self._run(self._core.nack(ids, delay, reason, dead, token))
 
     async def working(self, id: str, lease: float | None = None) -> float:
         """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once."""
@@ -262,7 +262,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                     log.warning("job %s may be delivered again, since its end could not be told: %s", job.id, error)
                 except asyncio.CancelledError:
                     log.warning("job %s is given back, since its function did not end in time", job.id)
-                    await disque.nack(job.id)
+                    await disque.nack(job.id, token=job.token)
                     raise
                 finally:
                     renewal.cancel()
@@ -275,24 +275,24 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                     stack.enter_context(hook(job))
                 result = await self.by_queue[job.queue](job)
         except TryAgain as again:
-            await disque.nack(job.id, delay=again.delay, reason=str(again) or None)
+            await disque.nack(job.id, delay=again.delay, reason=str(again) or None, token=job.token)
             return True
         except GiveUp as end:
             log.error("job %s of %s is given up: %s", job.id, job.queue, end)
             try:
-                await disque.nack(job.id, dead=True, reason=reason(end))
+                await disque.nack(job.id, dead=True, reason=reason(end), token=job.token)
             except Unsupported:
                 await disque.add(f"{job.queue}.dead", job.body, attributes=job.attributes)
-                await disque.ack(job.id)
+                await disque.ack(job.id, token=job.token)
             return True
         except Exception as error:
             log.exception("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt)
-            await disque.nack(job.id, reason=reason(error))
+            await disque.nack(job.id, reason=reason(error), token=job.token)
             return False
         if isinstance(result, (str, bytes)):
-            await disque.complete(job.id, result)
+            await disque.complete(job.id, result, token=job.token)
         else:
-            await disque.ack(job.id)
+            await disque.ack(job.id, token=job.token)
         return True
 
 
@@ -304,7 +304,7 @@ async def _renew(disque: Disque, job: Job) -> None:
         try:
             # Half of the lease is left for tries that fail. A job that is delivered once has none.
             pause = await disque.working(job.id) / 2
-        except (NoSuchJob, TooLate) as error:
+        except (Cancelled, NoSuchJob, TooLate) as error:
             return log.warning("the lease of job %s is not renewed any more: %s", job.id, error)
         except DisqueError as error:
             log.warning("the lease of job %s could not be renewed: %s", job.id, error)

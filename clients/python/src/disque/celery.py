@@ -9,7 +9,6 @@ whoever consumes such a queue says so again and again in the queue `kombu.bindin
 
 from __future__ import annotations
 
-import json
 import logging
 import select
 import socket
@@ -21,10 +20,11 @@ from typing import Any
 
 import redis
 from kombu.transport import virtual
+from kombu.utils import json
 
 from ._core import ConnectionFailed, Link, _job
 from .client import Disque
-from .errors import DisqueError, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, ReplyLost, Unreachable
+from .errors import DisqueError, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
 from .jobs import Job
 
 log = logging.getLogger("disque.celery")
@@ -64,13 +64,12 @@ class Channel(virtual.Channel):
     supports_fanout = True
     body_encoding = None
 
-    #: Options: after how many seconds a dead worker's tasks go to another, how long a message lives at most, how many nodes
-    #: keep it, and the priorities that are told apart (0 is served first, as with Redis).
+    #: Options: after how many seconds a dead worker's tasks go to another, how long a message lives at most, and how many nodes
+    #: keep it.
     retry: float = 60
     ttl: float = 30 * 86_400
     replicate: int | None = None
-    priority_steps = (0, 3, 6, 9)
-    from_transport_options = (*virtual.Channel.from_transport_options, "retry", "ttl", "replicate", "priority_steps")
+    from_transport_options = (*virtual.Channel.from_transport_options, "retry", "ttl", "replicate")
 
     def __init__(self, connection: Transport, **options: Any) -> None:
         super().__init__(connection, **options)
@@ -78,6 +77,7 @@ class Channel(virtual.Channel):
         self.passing: set[str] = set()
         self.unacked_queues: set[str] = set()
         self.link: Link | None = None
+        self.first = 0
 
     # --- publishing -------------------------------------------------------------------------------------------------
 
@@ -86,8 +86,10 @@ class Channel(virtual.Channel):
         expiration = message["properties"].get("expiration")
         ttl = float(expiration) / 1000 if expiration else self.ttl
         self.disque.add(
-            self._name(queue, self._get_message_priority(message)),
+            queue,
             json.dumps(message),
+            # 0 is served first, as with Redis.
+            priority=-self._get_message_priority(message) or None,
             delay=_seconds_until(headers.get("eta")),
             retry=self.retry,
             ttl=max(ttl, 1) + (_seconds_until(headers.get("eta")) or 0),
@@ -97,13 +99,6 @@ class Channel(virtual.Channel):
     def _put_fanout(self, exchange: str, message: dict[str, Any], routing_key: str, **_: Any) -> None:
         for queue in {queue for _, _, queue in self.get_table(exchange)}:
             self.disque.add(queue, json.dumps(message), ttl=FORGET_AFTER, retry=0, replicate=1)
-
-    def _name(self, queue: str, priority: int) -> str:
-        step = max(step for step in self.priority_steps if step <= max(priority, min(self.priority_steps)))
-        return queue if step == min(self.priority_steps) else f"{queue}:priority-{step}"
-
-    def _names(self, queue: str) -> list[str]:
-        return [self._name(queue, step) for step in sorted(self.priority_steps)]
 
     # --- bindings ---------------------------------------------------------------------------------------------------
 
@@ -144,7 +139,7 @@ class Channel(virtual.Channel):
     def _message(self, job: Job) -> tuple[dict[str, Any], str]:
         """The message of a job, and its queue."""
         message = json.loads(job.body)
-        queue = job.queue.partition(":priority-")[0]
+        queue = job.queue
         message["properties"]["delivery_tag"] = job.id
         if job.attempt > 1:
             message["properties"].setdefault("delivery_info", {})["redelivered"] = True
@@ -155,27 +150,25 @@ class Channel(virtual.Channel):
         return message, queue
 
     def _get(self, queue: str, timeout: float | None = None) -> dict[str, Any]:
-        for job in self.disque.fetch(*self._names(queue), timeout=0):
+        for job in self.disque.fetch(queue, timeout=0):
             return self._message(job)[0]
         raise Empty
 
-    def ask(self) -> int | None:
-        """Waits for messages, if any may come; the socket on which they will."""
+    def ask(self, most: int) -> int | None:
+        """Waits for up to `most` messages, if any may come; the socket on which they will."""
         if self.link is None:
             room = self.qos.can_consume_max_estimate() if self.qos.can_consume() else 0
             if room == 0 or not self._active_queues:
                 return None
-            names = [name for step in sorted(self.priority_steps) for name in self._steps(step)]
+            names = list(dict.fromkeys(self._active_queues))
+            # The server takes the first queue that has a job: each queue is the first in turn.
+            self.first = (self.first + 1) % len(names)
+            names = names[self.first :] + names[: self.first]
             link = self.disque._run(self.disque._core._link())
-            count = min(room or BATCH, BATCH)
-            link.connection.send_command(
-                "GETJOB", "TIMEOUT", WAIT_MS, "COUNT", count, "WITHCOUNTERS", "FROM", *dict.fromkeys(names)
-            )
+            count = min(room or most, most)
+            link.connection.send_command("GETJOB", "TIMEOUT", WAIT_MS, "COUNT", count, "WITHCOUNTERS", "FROM", *names)
             self.link = link
         return self.link.connection._sock.fileno()
-
-    def _steps(self, step: int) -> list[str]:
-        return [self._name(queue, step) for queue in self._active_queues]
 
     def take(self) -> int:
         """Hands over what has come; how many messages."""
@@ -214,12 +207,12 @@ class Channel(virtual.Channel):
         self._restore(message)
 
     def _size(self, queue: str) -> int:
-        return sum(self.disque.length(name) for name in self._names(queue))
+        return self.disque.length(queue)
 
     def _purge(self, queue: str) -> int:
         """Ends what waits; what is delayed stays."""
         count = 0
-        while jobs := self.disque.fetch(*self._names(queue), count=1000, timeout=0):
+        while jobs := self.disque.fetch(queue, count=1000, timeout=0):
             count += self.disque.ack(*(job.id for job in jobs))
         return count
 
@@ -255,7 +248,11 @@ class Leases:
         now = time.monotonic()
         for id, (due, pause) in list(self.due.items()):
             if due <= now:
-                self.transport.disque.working(id)
+                try:
+                    self.transport.disque.working(id)
+                except Refused as error:
+                    # One task that was cancelled must not cost all others their leases.
+                    log.warning("the lease of task %s was not renewed: %s", id, error)
                 if id in self.due:
                     self.due[id] = (now + pause, pause)
 
@@ -381,14 +378,15 @@ class Transport(virtual.Transport):
             except DisqueError as error:
                 log.warning("leases cannot be renewed at the moment: %s", error)
 
-    def _waiting(self) -> dict[int, Channel]:
-        asked = ((channel.ask(), channel) for channel in list(self.channels))
+    def _waiting(self, most: int) -> dict[int, Channel]:
+        asked = ((channel.ask(most), channel) for channel in list(self.channels))
         return {fd: channel for fd, channel in asked if fd is not None}
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         until = None if timeout is None else time.monotonic() + timeout
         while True:
-            waiting = self._waiting()
+            # Callers count on one message for each call, as with Redis.
+            waiting = self._waiting(1)
             left = WAIT_MS / 1000 if until is None else max(0.0, until - time.monotonic())
             ready = select.select(list(waiting), [], [], left)[0]
             if sum(waiting[fd].take() for fd in ready):
@@ -405,7 +403,7 @@ class Transport(virtual.Transport):
                 channel.take()
 
         def before_waiting() -> None:
-            waiting = self._waiting()
+            waiting = self._waiting(BATCH)
             for fd in [fd for fd in known if fd not in waiting]:
                 loop.remove_reader(fd)
                 del known[fd]

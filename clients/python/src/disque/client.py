@@ -123,6 +123,8 @@ class Disque:
         `key`: there is only one job with this key in the queue until it is over, or for `window` seconds; adding another one returns
         its ID. `replace`: take its place, if no worker has it. `keep`: the nodes remember for so long how it ended; see `wait`.
 
+        `priority`: higher numbers go first. `group`: workers do the jobs of a group one after the other, in the order of adding.
+
         After `ReplyLost` nobody knows whether the job was added. A job with a key is sent again instead.
         """
         return self._run(self._core.add(queue, body, timeout, **options))
@@ -136,13 +138,13 @@ class Disque:
         """
         return self._run(self._core.fetch(queues, count, timeout, lease))
 
-    def ack(self, *ids: str) -> int:
-        """The jobs are done. How many of them the node knew."""
-        return self._run(self._core.on_jobs("ACKJOB", ids))
+    def ack(self, *ids: str, token: int = 0) -> int:
+        """The jobs are done. How many of them the node knew. With the `token` of one job: raises `Stale` for a late worker."""
+        return self._run(self._core.ack(ids, token))
 
-    def complete(self, id: str, result: str | bytes) -> int:
+    def complete(self, id: str, result: str | bytes, *, token: int = 0) -> int:
         """The job is done, and this came out. Who waits for it gets it from any node."""
-        return self._run(self._core.complete(id, result))
+        return self._run(self._core.ack([id], token, result))
 
     def wait(self, *ids: str, timeout: float = 30.0) -> list[End]:
         """Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`."""
@@ -160,12 +162,12 @@ class Disque:
         """The same with fewer messages between nodes; during failures jobs may be delivered again."""
         return self._run(self._core.on_jobs("FASTACK", ids))
 
-    def nack(self, *ids: str, delay: float | None = None, reason: str | None = None, dead: bool = False) -> int:
+    def nack(self, *ids: str, delay: float | None = None, reason: str | None = None, dead: bool = False, token: int = 0) -> int:
         """Gives jobs back that could not be done. Servers without these options deliver them again at once.
 
         `dead`: no other try will help; raises `Unsupported` if the server keeps no dead jobs.
         """
-        return self._run(self._core.nack(ids, delay, reason, dead))
+        return self._run(self._core.nack(ids, delay, reason, dead, token))
 
     def working(self, id: str, lease: float | None = None) -> float:
         """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once."""

@@ -79,6 +79,18 @@ class TooLate(Refused):
     code = "TOOLATE"
 
 
+class Cancelled(Refused):
+    """Somebody has ended the job: its worker can stop."""
+
+    code = "CANCELLED"
+
+
+class Stale(Refused):
+    """The token is not the job's last one: another worker has got the job since, or the job is over."""
+
+    code = "STALE"
+
+
 class Leaving(Refused):
     """Every node that could be reached is leaving the cluster."""
 
@@ -106,10 +118,12 @@ _BY_CODE: Mapping[str, type[Refused]] = {
         BadJobId,
         NoSuchJob,
         TooLate,
+        Cancelled,
+        Stale,
         Leaving,
         Loading,
     )
-} | {"WRONGPASS": AccessDenied, "NOPERM": AccessDenied}
+} | {"WRONGPASS": AccessDenied, "NOPERM": AccessDenied, "FULL": QueueFull}
 
 
 def refusal(code: str, text: str) -> Refused:

@@ -34,6 +34,8 @@ class Job:
     additional_deliveries: int = 0
     #: What the producer said beside the body.
     attributes: Mapping[str, str] = field(default_factory=dict)
+    #: Grows with each delivery in the job's group; 0 without a group.
+    token: int = 0
 
     @property
     def attempt(self) -> int:

@@ -13,7 +13,7 @@ from typing import Any
 
 from ._work import FIRST_RENEWAL, WAIT, Functions, GiveUp, TryAgain, log, next_pause, reason
 from .client import Disque
-from .errors import AccessDenied, DisqueError, NoSuchJob, TooLate, Unsupported
+from .errors import AccessDenied, Cancelled, DisqueError, NoSuchJob, TooLate, Unsupported
 from .jobs import Job
 
 __all__ = ["GiveUp", "TryAgain", "Worker"]
@@ -139,24 +139,24 @@ class Worker(Functions[Callable[[Job], Any]]):
                     stack.enter_context(hook(job))
                 result = self.by_queue[job.queue](job)
         except TryAgain as again:
-            disque.nack(job.id, delay=again.delay, reason=str(again) or None)
+            disque.nack(job.id, delay=again.delay, reason=str(again) or None, token=job.token)
             return True
         except GiveUp as end:
             log.error("job %s of %s is given up: %s", job.id, job.queue, end)
             try:
-                disque.nack(job.id, dead=True, reason=reason(end))
+                disque.nack(job.id, dead=True, reason=reason(end), token=job.token)
             except Unsupported:
                 disque.add(f"{job.queue}.dead", job.body, attributes=job.attributes)
-                disque.ack(job.id)
+                disque.ack(job.id, token=job.token)
             return True
         except Exception as error:
             log.exception("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt)
-            disque.nack(job.id, reason=reason(error))
+            disque.nack(job.id, reason=reason(error), token=job.token)
             return False
         if isinstance(result, (str, bytes)):
-            disque.complete(job.id, result)
+            disque.complete(job.id, result, token=job.token)
         else:
-            disque.ack(job.id)
+            disque.ack(job.id, token=job.token)
         return True
 
     def _renew(self, disque: Disque) -> None:
@@ -170,7 +170,7 @@ class Worker(Functions[Callable[[Job], Any]]):
                 try:
                     # Half of the lease is left for tries that fail. A job that is delivered once has none.
                     pause = disque.working(id) / 2 or 3600.0
-                except (NoSuchJob, TooLate) as error:
+                except (Cancelled, NoSuchJob, TooLate) as error:
                     log.warning("the lease of job %s is not renewed any more: %s", id, error)
                     pause = 3600.0
                 except DisqueError as error:
