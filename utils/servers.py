@@ -1,0 +1,135 @@
+"""Servers on this machine, and plain connections to them, for the scripts beside this file."""
+import contextlib, os, random, socket, subprocess, tempfile, time
+
+ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+RELEASE = os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "release")
+
+
+@contextlib.contextmanager
+def started(*programs, options=()):
+    """One node for each folder of programs. Three nodes become a cluster."""
+    with tempfile.TemporaryDirectory() as folder:
+        nodes = []
+        try:
+            for number, its in enumerate(programs):
+                nodes.append(Node(os.path.join(folder, str(number)), its, options))
+            if len(nodes) == 3:
+                join(nodes)
+            yield nodes
+        finally:
+            for node in nodes:
+                node.kill()
+
+
+def join(nodes):
+    for node in nodes[1:]:
+        nodes[0].ask("CLUSTER", "MEET", "127.0.0.1", node.port)
+    wait_until_whole(nodes)
+
+
+def wait_until_whole(nodes):
+    """Until each node can copy a job to both others."""
+    for node in nodes:
+        wait_for(lambda: node.ask("ADDJOB", "first", "x", 100, "REPLICATE", 3, "TTL", 1).startswith(b"+"))
+
+
+def wait_for_jobs(nodes, count):
+    wait_for(lambda: all(b"registered_jobs:%d\r" % count in node.ask("INFO", "jobs") for node in nodes))
+
+
+class Connection:
+    def __init__(self, port):
+        self.socket = socket.create_connection(("127.0.0.1", port))
+        self.file = self.socket.makefile("rb")
+
+    def ask(self, *words):
+        self.socket.sendall(command(*words))
+        return self.reply()
+
+    def reply(self):
+        """A list, the bytes of a string, or the whole line of any other reply."""
+        line = self.file.readline()
+        if line.startswith(b"*"):
+            return [self.reply() for _ in range(int(line[1:]))]
+        return self.file.read(int(line[1:]) + 2)[:-2] if line.startswith(b"$") and line != b"$-1\r\n" else line
+
+    def read_ids(self, count, is_list):
+        """IDs have 40 characters each, as a status or, in a list, behind their length."""
+        if is_list:
+            head = self.file.readline()
+            assert head == b"*%d\r\n" % count, head
+            self.file.read(count * 47)
+        else:
+            ids = self.file.read(count * 43)
+            assert ids.startswith(b"+D-"), ids[:100]
+
+    def length(self, queue):
+        return int(self.ask("QLEN", queue)[1:])
+
+    def take(self, queue, count, wait=("NOHANG",)):
+        """Fetches and acknowledges jobs, and returns their bodies."""
+        jobs = self.ask("GETJOB", *wait, "COUNT", count, "FROM", queue)
+        if jobs:
+            self.ask("ACKJOB", *[job[1].decode() for job in jobs])
+        return [job[2] for job in jobs]
+
+
+class Node(Connection):
+    def __init__(self, folder, programs, options):
+        os.mkdir(folder)
+        self.port = free_port()
+        self.arguments = ["--port", str(self.port), "--dir", folder, "--bind", "127.0.0.1", *options]
+        self.start(programs)
+
+    def start(self, programs):
+        program = os.path.join(programs, "disque-server")
+        self.process = subprocess.Popen([program, *self.arguments], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        wait_for(self.is_ready)
+
+    def is_ready(self):
+        try:
+            super().__init__(self.port)
+        except OSError:
+            return False
+        return self.ask("QLEN", "q").startswith(b":")
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def memory(self):
+        """Resident bytes."""
+        with open(f"/proc/{self.process.pid}/statm") as statm:
+            return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
+def free_port():
+    """A port for clients whose port for nodes is free too. Both lie below the ephemeral ports."""
+    while True:
+        port = random.randrange(10_000, 20_000)
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 10_000)):
+            return port
+
+
+def command(*words):
+    parts = [f"*{len(words)}\r\n"] + [f"${len(word)}\r\n{word}\r\n" for word in map(str, words)]
+    return "".join(parts).encode()
+
+
+def cpu(nodes):
+    """Processor time that the nodes have taken, in seconds, to the nanosecond."""
+    total = 0
+    for node in nodes:
+        tasks = f"/proc/{node.process.pid}/task"
+        for task in os.listdir(tasks):
+            with open(f"{tasks}/{task}/schedstat") as file:
+                total += int(file.read().split()[0])
+    return total / 1e9
+
+
+def wait_for(is_so, patience=30):
+    end = time.monotonic() + patience
+    while not is_so():
+        if time.monotonic() > end:
+            raise SystemExit("the nodes do not get ready")
+        time.sleep(0.05)
