@@ -35,7 +35,7 @@ impl User {
             (_, [b'<', password @ ..]) => self.remove_password(hash(password))?,
             (_, [b'#', digits @ ..]) => self.add_password(read_hash(digits)?),
             (_, [b'!', digits @ ..]) => self.remove_password(read_hash(digits)?)?,
-            (_, [b'~', pattern @ ..]) => self.add_queues(pattern, Right::Both),
+            (_, [b'~', pattern @ ..]) => self.add_queues(one_word(pattern)?, Right::Both),
             (_, [b'%', rest @ ..]) => {
                 let split = rest
                     .iter()
@@ -47,13 +47,27 @@ impl User {
                     b"RW" | b"WR" => Right::Both,
                     _ => return Err("a right is written %R~, %W~ or %RW~".to_owned()),
                 };
-                self.add_queues(&rest[split + 1..], right);
+                self.add_queues(one_word(&rest[split + 1..])?, right);
             }
             (_, [b'+', name @ ..]) => self.commands |= commands_named(name)?,
             (_, [b'-', name @ ..]) => self.commands &= !commands_named(name)?,
             _ => return Err("Syntax error".to_owned()),
         }
         Ok(())
+    }
+
+    /// The user that [`User::rules`] has described, perhaps in a later version. Commands that this version lacks mean nothing
+    /// here. Any other rule that it cannot read might take something away, so such a user may do nothing.
+    pub(super) fn of_rules(name: &[u8], rules: &[u8]) -> User {
+        let mut user = User::new(name);
+        for rule in rules.split(|byte| *byte == b' ') {
+            let names_command =
+                matches!(rule, [b'+' | b'-', name @ ..] if name.iter().all(u8::is_ascii_alphabetic));
+            if user.apply(rule).is_err() && !names_command {
+                return User::new(name);
+            }
+        }
+        user
     }
 
     fn add_password(&mut self, password: PasswordHash) {
@@ -128,6 +142,15 @@ impl User {
         flags.extend(self.needs_no_password.then_some("nopass"));
         flags
     }
+}
+
+/// Files and other nodes get rules as text with blanks between them: a blank inside of one would begin another.
+pub(super) fn one_word(bytes: &[u8]) -> Result<&[u8], String> {
+    let has_blank = bytes.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0);
+    if has_blank || std::str::from_utf8(bytes).is_err() {
+        return Err("a pattern is text without blanks; ? stands for any byte".to_owned());
+    }
+    Ok(bytes)
 }
 
 fn commands_named(name: &[u8]) -> Result<u64, String> {

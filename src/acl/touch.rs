@@ -31,7 +31,7 @@ pub enum Need<'a> {
 }
 
 /// Tells all that a request needs.
-pub fn needs<'a>(request: &Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
+pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let mut jobs = |ids: &crate::types::ArgList<'a>, right| {
         ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
     };
@@ -88,13 +88,22 @@ pub fn needs<'a>(request: &Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
             }
         }
         Request::Topic(topic) => needs_of_topic(topic, see),
-        Request::JScan(scan) => {
-            see(scan.queue.map_or(Need::AllQueues, |queue| Need::Queue(queue, Right::Read)))
+        Request::JScan(scan) => match (scan.queue, &scan.filter) {
+            (Some(queue), _) => see(Need::Queue(queue, Right::Read)),
+            // The cursor would tell whether jobs of others pass the filter.
+            (None, Some(_)) => see(Need::Queue(b"*", Right::Read)),
+            // The shell takes out of the reply what is not the user's, as it does for QSCAN.
+            (None, None) => {}
+        },
+        Request::QScan(_) => {}
+        Request::Order { search, .. } => {
+            see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
         }
-        // A schedule is known by its name, to all; searches and orders of the page go through all queues.
-        Request::Cron(_) | Request::AskPiece(_) | Request::Order { .. } => see(Need::AllQueues),
-        Request::QScan(_) | Request::Global(Global::Scan { .. }) | Request::QConf(QConf::List) => {
-            see(Need::AllQueues)
+        // A schedule is known by its name, to all; pieces go through all queues.
+        Request::Cron(_) | Request::AskPiece(_) => see(Need::AllQueues),
+        // The cursor of this scan is made of the name of a queue.
+        Request::Global(Global::Scan { .. }) | Request::QConf(QConf::List) => {
+            see(Need::Queue(b"*", Right::Read))
         }
         Request::Hello => {}
         Request::Cluster(_) | Request::FlushAll => see(Need::Operator),

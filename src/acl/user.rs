@@ -121,8 +121,20 @@ impl User {
         }
     }
 
-    /// Whether it has what a request needs. `queue_of` tells where a job is; one that is not known here can only be named by
-    /// those whom somebody has told its ID, which nobody can guess, so it is left to the nodes that know it.
+    /// Whether it may fetch and look at the jobs of a queue; with `*`, of all.
+    pub fn may_read(&self, queue: &[u8]) -> bool {
+        self.may_use(queue, Right::Read).is_ok()
+    }
+
+    /// Whether it still has each right that it had as `earlier`.
+    pub fn has_kept_rights_of(&self, earlier: &User) -> bool {
+        let has_queues =
+            self.has_all_queues() || earlier.queues.iter().all(|rule| self.queues.contains(rule));
+        self.is_on && earlier.commands & !self.commands == 0 && has_queues
+    }
+
+    /// Whether it has what a request needs. `queue_of` tells where a job is. A job whose queue is not known is no reason to
+    /// refuse, since workers name jobs that are just over: the caller must leave such jobs out.
     pub fn may(
         &self,
         need: Need<'_>,
@@ -150,7 +162,8 @@ impl User {
         if may { Ok(()) } else { Err(Denied::Queue(queue.to_vec())) }
     }
 
-    fn has_all_queues(&self) -> bool {
+    /// Whether it has all rights to all queues.
+    pub fn has_all_queues(&self) -> bool {
         self.may_use(b"*", Right::Both).is_ok()
     }
 }

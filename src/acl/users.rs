@@ -1,21 +1,25 @@
 //! All users of a server, the file that holds them, and what was denied lately.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::sync::Arc;
 
+use super::rules::one_word;
 use super::user::{User, hash};
+use crate::engine::UserRules;
 use crate::types::UnixMillis;
 
 /// How many denials are remembered.
 const LOG_LEN: usize = 128;
 /// The same denial again within this time is counted, not remembered once more.
 const LOG_SAME: u64 = 60_000;
+/// How much of a name a denial keeps: clients choose how long names are.
+const LOG_NAME_LEN: usize = 512;
 const DEFAULT: &[u8] = b"default";
 
 /// The users by name. There is always one called `default`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Users {
-    users: BTreeMap<Vec<u8>, Rc<User>>,
+    users: BTreeMap<Vec<u8>, Arc<User>>,
     log: VecDeque<LogEntry>,
 }
 
@@ -23,7 +27,7 @@ pub struct Users {
 #[derive(Clone, Debug)]
 pub enum Verified {
     /// A user with a password.
-    User(Rc<User>),
+    User(Arc<User>),
     /// The default user, which has none: nothing was proved.
     Anybody,
 }
@@ -47,7 +51,7 @@ pub struct LogEntry {
 
 impl Default for Users {
     fn default() -> Users {
-        let default = Rc::new(User::default_user());
+        let default = Arc::new(User::default_user());
         Users { users: BTreeMap::from([(DEFAULT.to_vec(), default)]), log: VecDeque::new() }
     }
 }
@@ -59,7 +63,7 @@ impl Users {
     }
 
     /// The user of connections that have named none.
-    pub fn default_user(&self) -> &Rc<User> {
+    pub fn default_user(&self) -> &Arc<User> {
         self.users.get(DEFAULT).expect("it cannot be deleted")
     }
 
@@ -70,30 +74,33 @@ impl Users {
     }
 
     /// The user with this name.
-    pub fn get(&self, name: &[u8]) -> Option<&Rc<User>> {
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.users.get(name)
     }
 
     /// All users in the order of their names.
-    pub fn iter(&self) -> impl Iterator<Item = &Rc<User>> {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<User>> {
         self.users.values()
     }
 
     /// Makes or changes a user. If one rule is wrong nothing changes.
     pub fn set<'a>(&mut self, name: &[u8], rules: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
-        if name.is_empty() || name.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0) {
+        if name.is_empty() || one_word(name).is_err() {
             return Err("Usernames can't contain spaces or null characters".to_owned());
         }
         let mut user = self.users.get(name).map_or_else(|| User::new(name), |user| User::clone(user));
         for rule in rules {
             user.apply(rule).map_err(|why| {
-                // What follows > is a password.
-                let shown =
-                    if rule.starts_with(b">") { "a password".into() } else { String::from_utf8_lossy(rule) };
+                // What follows > or < is a password.
+                let shown = if matches!(rule, [b'>' | b'<', ..]) {
+                    "a password".into()
+                } else {
+                    String::from_utf8_lossy(rule)
+                };
                 format!("Error in ACL SETUSER modifier '{shown}': {why}")
             })?;
         }
-        self.users.insert(name.to_vec(), Rc::new(user));
+        self.users.insert(name.to_vec(), Arc::new(user));
         Ok(())
     }
 
@@ -112,11 +119,11 @@ impl Users {
         let right = own.iter().chain(&required).fold(false, |right, known| right | is_same(known, &given));
         let user = user.filter(|user| user.is_on)?;
         if right {
-            return Some(Verified::User(Rc::clone(user)));
+            return Some(Verified::User(Arc::clone(user)));
         }
         match user.needs_no_password && required.is_none() {
             true if is_default => Some(Verified::Anybody),
-            true => Some(Verified::User(Rc::clone(user))),
+            true => Some(Verified::User(Arc::clone(user))),
             false => None,
         }
     }
@@ -124,7 +131,7 @@ impl Users {
     /// A line for each user, as a file has them.
     pub fn file(&self) -> String {
         let line =
-            |user: &Rc<User>| format!("user {} {}\n", String::from_utf8_lossy(&user.name), user.rules());
+            |user: &Arc<User>| format!("user {} {}\n", String::from_utf8_lossy(&user.name), user.rules());
         self.iter().map(line).collect()
     }
 
@@ -138,7 +145,7 @@ impl Users {
                 (Some([b'#', ..]), _) => continue,
                 (Some(b"user"), Some(name)) => {
                     // Each line tells all about its user.
-                    loaded.users.insert(name.to_vec(), Rc::new(User::new(name)));
+                    loaded.users.insert(name.to_vec(), Arc::new(User::new(name)));
                     loaded.set(name, words)
                 }
                 _ => Err("a line must begin with: user NAME".to_owned()),
@@ -149,8 +156,26 @@ impl Users {
         Ok(())
     }
 
+    /// The rules of all users, as nodes store them and tell them each other. The default user has none until it is changed.
+    pub fn rules(&self) -> UserRules {
+        let untold = User::default_user();
+        let told = self.iter().filter(|user| ***user != untold);
+        told.map(|user| (user.name().into(), user.rules().into_bytes().into())).collect()
+    }
+
+    /// Takes the users that these rules describe instead of those that there are.
+    pub fn adopt(&mut self, rules: &UserRules) {
+        self.users = Users::default().users;
+        let users = rules.iter().map(|(name, rules)| (name.to_vec(), Arc::new(User::of_rules(name, rules))));
+        self.users.extend(users);
+    }
+
     /// Remembers that something was denied.
-    pub fn log(&mut self, entry: LogEntry) {
+    pub fn log(&mut self, mut entry: LogEntry) {
+        for name in [&mut entry.object, &mut entry.username] {
+            name.truncate(LOG_NAME_LEN);
+            name.shrink_to_fit();
+        }
         let is_same = |old: &LogEntry| {
             (old.reason, &old.object, &old.username) == (entry.reason, &entry.object, &entry.username)
                 && entry.at.since(old.at).0 < LOG_SAME

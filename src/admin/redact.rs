@@ -9,7 +9,7 @@ pub const REDACTED: &[u8] = b"(redacted)";
 /// The arguments of `command` (its built-in name, whatever it was renamed to) with secrets replaced by
 /// [`REDACTED`]. `args` begins with the command name as it was sent.
 ///
-/// Secret are all arguments of AUTH; the rules of ACL SETUSER; the user and password of HELLO's AUTH option; everything after
+/// Secret are all arguments of AUTH; the rules of ACL SETUSER; the command of ACL DRYRUN; the user and password of HELLO's AUTH option; everything after
 /// `requirepass` or `cluster-secret` in CONFIG SET.
 pub fn redacted<'a, I>(command: &str, args: I) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a, I>
 where
@@ -64,6 +64,7 @@ fn look(expected: Next, arg: &[u8]) -> (bool, Next) {
         Next::HelloUser => (false, Next::HelloPassword),
         Next::HelloPassword => (false, Next::HelloOption),
         Next::AclWord if arg.eq_ignore_ascii_case(b"setuser") => (true, Next::AclUser),
+        Next::AclWord if arg.eq_ignore_ascii_case(b"dryrun") => (true, Next::AclUser),
         Next::AclWord => (true, Next::Open),
         Next::AclUser => (true, Next::Secrets),
         Next::ConfigWord if arg.eq_ignore_ascii_case(b"set") => (true, Next::ConfigSetWord),
@@ -103,6 +104,7 @@ mod tests {
             ("config", "CONFIG GET requirepass", "CONFIG GET requirepass"),
             ("config", "CONFIG GET set requirepass x", "CONFIG GET set requirepass x"),
             ("acl", "ACL SETUSER ann on >pw ~q", "ACL SETUSER ann * * *"),
+            ("acl", "ACL DRYRUN ann AUTH pw", "ACL DRYRUN ann * *"),
             ("acl", "ACL GETUSER ann", "ACL GETUSER ann"),
             ("addjob", "ADDJOB auth pw 0", "ADDJOB auth pw 0"),
         ] {

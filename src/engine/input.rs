@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::effect::JobRow;
 use super::persist::Persistence;
+use super::policy::UsersChange;
 use super::request::Request;
 use super::settings::EngineSettings;
 use crate::bus::{Header, Message};
@@ -121,6 +122,10 @@ pub enum Control {
         /// Negative if it is behind.
         ahead: i64,
     },
+    /// An operator has changed users on this node.
+    Users(Box<UsersChange>),
+    /// Whether only nodes that know the cluster's secret are heard. Only then do nodes tell each other their users.
+    BusClosed(bool),
     /// New settings are in force.
     Settings(EngineSettings),
     /// The links between nodes hold this many bytes, mostly of jobs; they count against `maxmemory`.

@@ -159,7 +159,7 @@ impl Engine {
     /// The node table as it is stored.
     pub fn nodes_conf(&self) -> NodesConf {
         NodesConf {
-            policies: self.queues.policies.rows(),
+            policies: self.queues.policies.rows().into_iter().chain(self.users.rows()).collect(),
             keeps_pauses: self.storing_policies.keeps_pauses(),
             ..self.nodes.nodes_conf(&self.settings, self.now)
         }

@@ -112,7 +112,7 @@ pub use effect::{BodyRef, Effect, Effects, Image, Images, JobRow, Outgoing, Rows
 pub use input::{ClientId, Control, HandedJob, Input, LinkId, PeerLinkId, Via};
 pub use memory::{MemoryLevel, MemoryUse};
 pub use persist::{Hold, Persistence, Walk};
-pub use policy::{Policy, PolicyField, policy_manual};
+pub use policy::{Policy, PolicyField, UserRules, UsersChange, policy_manual};
 pub use reply::{
     ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
     Refusal, Reply, ScheduleDetails,
@@ -199,6 +199,7 @@ pub struct Engine {
     disk_fails: bool,
     recovery: Recovery,
     storing_policies: policy::Storing,
+    users: policy::UserRows,
 }
 
 /// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
@@ -258,6 +259,7 @@ impl Engine {
             disk_fails: false,
             recovery: Recovery::default(),
             storing_policies: policy::Storing::default(),
+            users: policy::UserRows::default(),
         };
         engine.load_policies(nodes);
         engine.note_able_nodes();
@@ -306,6 +308,8 @@ impl Engine {
             }
             Input::Control(Control::ShellMemory(bytes)) => self.memory.shell = bytes,
             Input::Control(Control::Persist(persistence)) => self.set_persistent(persistence),
+            Input::Control(Control::Users(change)) => self.change_users(*change, out),
+            Input::Control(Control::BusClosed(is_closed)) => self.users.are_shared = is_closed,
             Input::Control(Control::RecordsLost) => self.records_were_lost(out),
             Input::Control(Control::DiskFailing(fails)) => self.disk_fails = fails,
             Input::Control(Control::WallClock { ahead }) => self.persist.set_wall_clock(ahead),

@@ -14,7 +14,7 @@ use super::key_index::{KeyIndex, mark_of};
 use super::reply::JobDetails;
 use super::request::JobState;
 use crate::bus::{Features, Message};
-use crate::types::extras::{ENDED, ENDED_AT, KEEP, KEPT, KEY, RESULT, WINDOW};
+use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, RESULT, WINDOW};
 use crate::types::{Ctime, EndReason, Extras, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a trace stays that no KEEP asked for.
@@ -167,6 +167,7 @@ impl Engine {
         }
         let mut trace = self.end_now(why, result);
         self.note_key(index, &mut trace);
+        self.note_queue(index, &mut trace);
         if keep.is_some() {
             self.note_kept(index, why, &mut trace);
         }
@@ -192,6 +193,16 @@ impl Engine {
         if let (Some(left), Some(key)) = (self.window_left(index), extras.get(KEY)) {
             trace.set(KEY, key);
             trace.set(WINDOW, &left.0.to_le_bytes());
+        }
+    }
+
+    /// Notes the job's queue in its trace, if there are users whose rights depend on it.
+    fn note_queue(&self, index: JobIndex, trace: &mut Extras<'static>) {
+        if self.knows_users()
+            && let Some(queue) = self.queue_name_of(&self.jobs[index])
+            && queue.len() <= MAX_ENDED_IN
+        {
+            trace.set(ENDED_IN, queue);
         }
     }
 
@@ -276,6 +287,7 @@ impl Engine {
             Some(index) => {
                 // The sender may know no more of the job than its ID.
                 self.note_key(index, &mut extras);
+                self.note_queue(index, &mut extras);
                 self.note_kept(index, EndReason::Acknowledged, &mut extras);
                 self.keep_of(index).unwrap_or(left)
             }

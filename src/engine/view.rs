@@ -5,6 +5,7 @@ use super::job::QueueId;
 use super::queue::Queue;
 use super::reply::{JobDetails, QueueFacts};
 use crate::bus::NodesConf;
+use crate::types::extras::ENDED_IN;
 use crate::types::{JobId, UnixMillis};
 
 impl Engine {
@@ -29,6 +30,12 @@ impl Engine {
     /// A job, in whatever state; `None` if this node does not know it.
     pub fn job(&self, id: &JobId) -> Option<JobDetails> {
         self.jobs.find(id).map(|index| self.job_details(&self.jobs[index]))
+    }
+
+    /// The queue that a job is in or has ended in, if this node knows it.
+    pub fn queue_of(&self, id: &JobId) -> Option<&[u8]> {
+        let of_job = self.jobs.find(id).and_then(|index| self.queue_name_of(&self.jobs[index]));
+        of_job.or_else(|| self.traces.get(id)?.extras.get(ENDED_IN))
     }
 
     /// The nodes that this one knows, as CLUSTER NODES shows them.

@@ -40,15 +40,15 @@ const ALWAYS: [&str; 11] = [
 const MOST_WORDS: usize = 6;
 
 impl Server {
-    /// Opens the log anew, if there is to be one: at the start, and after SIGHUP.
+    /// Opens the log anew, if there is to be one: at the start, and after SIGHUP. If that fails, the old file stays.
     pub(super) fn open_audit_log(&mut self) -> Result<(), String> {
-        self.clients.monitors.retain(|slot| *slot != LOG_SLOT);
         let Some(path) = &self.config.audit_log else { return Ok(()) };
         let path = self.config.path_of(path);
         let file = open(&path);
         let file = file.map_err(|error| format!("audit-log {}: {}", path.display(), os_text(&error)))?;
-        self.audit = Some(file);
-        self.clients.monitors.push(LOG_SLOT);
+        if self.audit.replace(file).is_none() {
+            self.clients.monitors.push(LOG_SLOT);
+        }
         Ok(())
     }
 
@@ -61,7 +61,12 @@ impl Server {
             .user_of(slot)
             .map_or("default".into(), |user| String::from_utf8_lossy(user.name()).into_owned());
         let peer = format!("{} {user}", self.clients.acting(slot).about.peer);
-        let words = if spec.name == "cron" { 3 } else { MOST_WORDS };
+        let words = match spec.name {
+            "cron" => 3,
+            // Else harmless values in front could hide a change.
+            "config" | "qconf" | "acl" => args.len(),
+            _ => MOST_WORDS,
+        };
         let words: Vec<&[u8]> = args.iter().take(words).collect();
         let mut line = Vec::new();
         trace_line(self.clock.now_us(), &peer, spec.name, words.into_iter(), &mut line);

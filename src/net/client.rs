@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read as _, Write as _};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::handed::{Handed, Leaving};
 use super::stream::Stream;
@@ -76,7 +76,7 @@ pub(crate) struct About {
     pub(crate) lib_name: Vec<u8>,
     pub(crate) lib_ver: Vec<u8>,
     /// Who has logged in.
-    pub(crate) user: Option<Rc<User>>,
+    pub(crate) user: Option<Arc<User>>,
     pub(crate) transaction: Option<Transaction>,
     /// What is left of an EXEC whose command at hand waits.
     pub(crate) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,

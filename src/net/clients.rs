@@ -1,7 +1,10 @@
 //! All client connections, and who of them has something to write or to go on with.
 
+use std::sync::Arc;
+
 use super::client::{About, Awaited, Client, Closing, Hold, ReplyMode};
 use super::stream::Stream;
+use crate::acl::User;
 use crate::command::CommandSpec;
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
 use crate::engine::{ClientId, Effects, HandedJob, JobDetails, JobRow, Reply};
@@ -108,6 +111,11 @@ impl Clients {
 
     pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut Client> {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
+    }
+
+    /// The user as whom a client has logged in.
+    pub(crate) fn user(&self, id: ClientId) -> Option<&Arc<User>> {
+        self.get((id.0 & ((1 << SLOT_BITS) - 1)) as u32)?.about.user.as_ref()
     }
 
     /// The client whose command is being run: it is there until the turn ends.

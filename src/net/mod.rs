@@ -28,10 +28,12 @@ mod rights;
 mod serve;
 mod server;
 mod shell;
+mod sight;
 mod signals;
 mod stream;
 mod tls;
 mod tokens;
+mod users;
 
 use std::fmt;
 use std::fs;
@@ -144,9 +146,8 @@ pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
     server.seal_links(&server.config.clone()).map_err(ServeError::Secret)?;
     server.open_audit_log().map_err(ServeError::Secret)?;
-    if server.config.aclfile.is_some() {
-        server.load_users().map_err(ServeError::Secret)?;
-    }
+    server.start_users().map_err(ServeError::Secret)?;
+    server.open_http();
     run(server, &start_dir)
 }
 
@@ -376,7 +377,10 @@ fn announce(server: &Server) {
     if server.config.tls_port != 0 {
         tracing::info!("Encrypted connections are accepted on port {}", server.config.tls_port);
     }
-    if server.config.client_port() != 0 && server.config.refuses_other_machines() {
+    if server.config.client_port() != 0
+        && server.config.refuses_other_machines()
+        && server.users.is_open(None)
+    {
         tracing::info!(
             "Clients of other machines are refused until there is a password or an address to listen on: set requirepass, \
              bind, or protected-mode no"

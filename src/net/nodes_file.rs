@@ -3,12 +3,12 @@
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::durable;
 use crate::bus::{NodesConf, NodesConfError};
-use crate::types::{Millis, UnixMillis};
+use crate::types::{Millis, PolicyRow, UnixMillis};
 
 /// How long after a failure the file is written again.
 const RETRY: Millis = Millis(1000);
@@ -88,6 +88,10 @@ impl NodesFile {
     /// Replaces the file, durably and together with its lock.
     pub(crate) fn save(&mut self, conf: &NodesConf, now: UnixMillis) -> io::Result<()> {
         self.retry_at = Some(now + RETRY);
+        if conf.policies.iter().any(PolicyRow::is_of_user) {
+            // It holds hashes of passwords. The new file takes the mode of the old one.
+            self.locked.set_permissions(fs::Permissions::from_mode(0o600))?;
+        }
         self.locked = durable::replace(&self.path, conf.to_string().as_bytes())?;
         self.retry_at = None;
         Ok(())

@@ -1,15 +1,17 @@
 //! What connections may do whose users may not do everything. Nobody else comes here: whoever may do everything, or must only give
 //! the one password, is let through by the one check in front of each command.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::client::Closing;
 use super::dispatch::Waiting;
 use super::server::Server;
+use super::sight;
 use crate::acl::{self, Denied, LogEntry, Need, User};
+use crate::command::reply::refusal_text;
 use crate::command::{CommandError, CommandSpec, Runs};
 use crate::engine::Request;
-use crate::types::{Args, JobId};
+use crate::types::{Args, JobId, Span};
 
 /// What becomes of a command of a connection that may not do everything.
 pub(super) enum Standing {
@@ -21,7 +23,7 @@ pub(super) enum Standing {
 
 impl Server {
     /// Who is at the other end, if that is known: a user that has logged in, or the default user if it has no password.
-    pub(super) fn user_of(&self, slot: u32) -> Option<&Rc<User>> {
+    pub(super) fn user_of(&self, slot: u32) -> Option<&Arc<User>> {
         let known = self.clients.get(slot).and_then(|client| client.about.user.as_ref());
         let open = || self.users.is_open(self.config.requirepass.bytes()).then(|| self.users.default_user());
         known.or_else(open)
@@ -36,8 +38,9 @@ impl Server {
         spec: &'static CommandSpec,
         args: &Args<'_>,
     ) -> Result<Standing, CommandError> {
-        let Some(user) = self.user_of(slot).map(Rc::clone) else { return Err(CommandError::NoAuth) };
+        let Some(user) = self.user_of(slot).map(Arc::clone) else { return Err(CommandError::NoAuth) };
         if user.is_unrestricted() {
+            // A connection that has proved nothing is judged anew when the default user changes.
             self.clients.acting(slot).authenticated = true;
             return Ok(Standing::Unrestricted);
         }
@@ -46,6 +49,12 @@ impl Server {
             Runs::InEngine(_) => None,
         };
         let may = user.may_run(spec).and_then(|()| need.map_or(Ok(()), |need| user.may(need, |_| None)));
+        if may.is_err()
+            && let Some(transaction) = &mut self.clients.acting(slot).about.transaction
+        {
+            // EXEC must not run a part of what was meant.
+            transaction.failed = true;
+        }
         may.map(|()| Standing::Restricted).map_err(|denied| self.deny_request(slot, &user, denied))
     }
 
@@ -54,26 +63,40 @@ impl Server {
     #[inline(never)]
     pub(super) fn ask_within_limits(&mut self, slot: u32, request: Request<'_>, waiting: Waiting) {
         let is_restricted = self.operator.needs_password && !self.clients.acting(slot).authenticated;
-        if is_restricted {
-            let denied = match self.user_of(slot).map(Rc::clone) {
-                None => Some(CommandError::NoAuth),
-                Some(user) => {
-                    self.judge(&user, &request).err().map(|why| self.deny_request(slot, &user, why))
-                }
+        let mut room = Vec::new();
+        let request =
+            match if is_restricted { self.within_limits(slot, request, &mut room) } else { Ok(request) } {
+                Ok(request) => request,
+                Err(text) => return self.refuse(slot, &text),
             };
-            if let Some(error) = denied {
-                return self.refuse(slot, &error.text());
-            }
-        }
         self.ask_engine(
             slot,
             if waiting == Waiting::Forbidden { super::dispatch::without_waiting(request) } else { request },
         );
     }
 
+    /// What the engine may hear of a request, or the error that answers it.
+    fn within_limits<'a>(
+        &mut self,
+        slot: u32,
+        mut request: Request<'a>,
+        room: &'a mut Vec<Span>,
+    ) -> Result<Request<'a>, Vec<u8>> {
+        let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
+        self.judge(&user, &request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
+        if user.has_all_queues() {
+            return Ok(request);
+        }
+        if let Request::Show { id, .. } = &mut request {
+            // A trace that does not tell its queue may be anybody's.
+            *id = id.filter(|id| user.may_read(self.engine.queue_of(id).unwrap_or(b"*")));
+        }
+        sight::without_unknown_jobs(request, &self.engine, room).map_err(|why| refusal_text(why).into_owned())
+    }
+
     /// Whether a user has all that a request needs.
     pub(super) fn judge(&self, user: &User, request: &Request<'_>) -> Result<(), Denied> {
-        let queue_of = |id: &JobId| self.engine.job(id).and_then(|job| job.queue).map(Into::into);
+        let queue_of = |id: &JobId| self.engine.queue_of(id).map(Into::into);
         let mut outcome = Ok(());
         acl::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
@@ -98,35 +121,32 @@ impl Server {
         self.users.log(LogEntry { count: 1, reason, object, username, peer, at: self.now });
     }
 
-    /// Users or the password have changed: all connections are judged anew. Those of users that are gone end.
-    pub(super) fn rights_changed(&mut self) {
+    /// Users or the password have changed: all connections are judged anew. Those of users that are gone end. So do those
+    /// that have lost a right while they wait, watch or hold commands that were judged by the old rights.
+    pub(super) fn rights_changed(&mut self, earlier_default: &Arc<User>) {
         self.operator.has_users = self.users.are_told();
         self.operator.configure(&self.config);
-        let closed = !self.default_may_everything();
-        self.http.iter().for_each(|desk| desk.configure(&self.config, closed));
+        self.configure_http();
+        let anybody = self
+            .users
+            .is_open(self.config.requirepass.bytes())
+            .then(|| Arc::clone(self.users.default_user()));
         for slot in self.clients.slots() {
             let client = self.clients.acting(slot);
-            let Some(user) = &client.about.user else {
-                client.authenticated = false;
-                continue;
-            };
-            match self.users.get(user.name()) {
-                Some(now) => {
-                    client.authenticated = now.is_unrestricted();
-                    client.about.user = Some(Rc::clone(now));
-                }
-                None => {
-                    self.withdraw(slot);
-                    self.clients.close(slot, Closing::AfterReply);
-                }
+            let earlier = client.about.user.clone();
+            let now = earlier.as_ref().map_or(anybody.as_ref(), |user| self.users.get(user.name()));
+            let has_lost =
+                now.is_none_or(|now| !now.has_kept_rights_of(earlier.as_ref().unwrap_or(earlier_default)));
+            let holds_commands = client.about.transaction.is_some() || !client.about.executing.is_empty();
+            let is_midway = client.blocked || client.is_monitor || holds_commands;
+            let is_gone = earlier.is_some() && now.is_none();
+            client.about.user = earlier.and(now.cloned());
+            client.authenticated = client.about.user.as_ref().is_some_and(|user| user.is_unrestricted());
+            if is_gone || (has_lost && is_midway) {
+                self.clients.monitors.retain(|monitor| *monitor != slot);
+                self.withdraw(slot);
+                self.clients.close(slot, Closing::AfterReply);
             }
         }
-    }
-
-    /// Whether the default user, behind whatever password, may do everything. HTTP knows no other user.
-    pub(super) fn default_may_everything(&self) -> bool {
-        let requirepass = self.config.requirepass.bytes();
-        let has_way = requirepass.is_some() || self.users.is_open(requirepass);
-        has_way && self.users.default_user().is_unrestricted()
     }
 }

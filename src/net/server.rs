@@ -25,6 +25,7 @@ use super::listener::Listener;
 use super::nodes_file::NodesFile;
 use super::operator::Operator;
 use super::process::os_text;
+use super::sight;
 use super::signals::{Signal, Signals};
 use super::tls::Acceptor;
 use super::tokens::{self, Source};
@@ -55,6 +56,8 @@ pub(crate) struct Server {
     pub(super) http: Option<Desk>,
     pub(super) guard: Guard,
     pub(super) users: Users,
+    /// Which of the engine's versions of the users these are.
+    pub(super) users_version: u64,
     /// Where `audit-log` goes.
     pub(super) audit: Option<File>,
     /// What encrypted connections share, if they are served.
@@ -152,6 +155,7 @@ impl Server {
             http: parts.http,
             guard: Guard::new(&parts.config),
             users: Users::default(),
+            users_version: 0,
             audit: None,
             tls: parts.tls,
             config: parts.config,
@@ -442,6 +446,12 @@ impl Server {
                 }
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|desk| desk.piece_came(*question, piece));
+                }
+                (Effect::Reply { client, reply }, _) if sight::may_tell_of_others(reply) => {
+                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
+                    let narrowed = sight::narrowed(reply, user, &self.engine);
+                    let reply = narrowed.as_ref().unwrap_or(reply);
+                    self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());
                 }
                 (Effect::Reply { client, reply }, _) => {
                     self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());

@@ -114,6 +114,13 @@ pub struct ArgList<'a> {
 }
 
 impl<'a> ArgList<'a> {
+    /// The entries that `keeps` wants. The new list lies in `room`.
+    pub fn filtered(self, room: &'a mut Vec<Span>, keeps: impl Fn(&[u8]) -> bool) -> ArgList<'a> {
+        room.clear();
+        room.extend(self.spans.iter().filter(|span| keeps(bytes_at(**span, self.buffer, self.large))));
+        ArgList { spans: room, ..self }
+    }
+
     /// The first `len` entries only.
     pub fn truncated(self, len: usize) -> ArgList<'a> {
         ArgList { spans: &self.spans[..len.min(self.spans.len())], ..self }

@@ -173,6 +173,10 @@ pub const MAX_TARGETS: usize = 16 * 1024;
 pub const PREPARED: Tag = Tag(21);
 /// Of a trace: what is kept of the job whose body its queue keeps. It is read apart, and no field of SHOW.
 pub const KEPT: Tag = Tag(22);
+/// In the trace of a job: its queue, which decides who may see the trace. Only nodes that know users note it.
+pub const ENDED_IN: Tag = Tag(60);
+/// The longest name of a queue that a trace notes.
+pub const MAX_ENDED_IN: usize = 4096;
 /// Most bytes of a key.
 pub const MAX_KEY: usize = 1024;
 /// Length of the mark before a key.

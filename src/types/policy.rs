@@ -40,6 +40,14 @@ impl HybridClock {
 }
 
 impl PolicyRow {
+    /// The field of rows that hold the rules of a user. Its name stands in the place of the queue.
+    pub const USER: &[u8] = b"acl-user";
+
+    /// Whether it is about a user.
+    pub fn is_of_user(&self) -> bool {
+        *self.field == *PolicyRow::USER
+    }
+
     /// The row as one word: `queue/field/clock@node/value`. The value is missing when it was deleted; `here` stands in
     /// the place of a missing stamp.
     pub fn word(&self) -> String {

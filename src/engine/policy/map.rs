@@ -21,11 +21,11 @@ const MAX_BYTES: usize = 4 << 20;
 /// The fields of a schedule: what it says, its state, and the last time that had its job. No field of a queue begins like them.
 pub(in crate::engine) const SCHEDULE_FIELDS: [&[u8]; 3] = [b"cron", b"cron-state", b"cron-run"];
 /// What a value is counted beside its text.
-const VALUE_BYTES: usize = 100;
+pub(super) const VALUE_BYTES: usize = 100;
 /// How long a deletion is remembered: longer than a node is away whose values must not come back.
 const DELETIONS_KEPT: Millis = Millis(30 * 86_400_000);
 /// Into how many parts the map is divided when nodes look for where theirs differ.
-const PARTS: usize = 32;
+pub(super) const PARTS: usize = 32;
 /// How many policies are kept at hand for queues that are told the same.
 const SHARED: usize = 16;
 
@@ -351,12 +351,12 @@ impl PolicyMap {
         &self.digests
     }
 
-    /// What the nodes tell each other of the parts whose digests differ from `others`.
-    pub(in crate::engine) fn differing_rows(&self, others: &[u64; PARTS]) -> Vec<PolicyRow> {
+    /// What the nodes tell each other of the parts that differ.
+    pub(in crate::engine) fn differing_rows(&self, differs: [bool; PARTS]) -> Vec<PolicyRow> {
         let mut rows = self.rows();
         rows.retain(|row| {
             let part = part_of(&row.queue, &row.field);
-            row.stamp.is_some() && self.digests[part] != others[part]
+            row.stamp.is_some() && differs[part]
         });
         rows
     }

@@ -6,10 +6,13 @@
 mod fields;
 mod gossip;
 mod map;
+mod users;
 
 pub(super) use map::{PolicyMap, QueuePolicy, SCHEDULE_FIELDS, fold};
+pub(super) use users::UserRows;
 
 pub use fields::{Policy, PolicyField, policy_manual};
+pub use users::{UserRules, UsersChange};
 
 use super::Engine;
 use super::effect::Effects;
@@ -80,7 +83,10 @@ impl Engine {
 
     /// Takes up what the last run has stored.
     pub(super) fn load_policies(&mut self, nodes: &NodesConf) {
-        self.queues.policies = PolicyMap::new(&nodes.policies);
+        let (users, policies): (Vec<_>, Vec<_>) =
+            nodes.policies.iter().cloned().partition(PolicyRow::is_of_user);
+        self.users = UserRows::new(users);
+        self.queues.policies = PolicyMap::new(&policies);
         self.storing_policies.keeps_pauses = nodes.keeps_pauses;
         self.date_jobs_after(self.queues.policies.last_purge());
         for name in self.queues.policies.paused_queues() {

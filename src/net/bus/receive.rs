@@ -41,6 +41,7 @@ impl Server {
         let mut scratch = std::mem::take(&mut self.scratch);
         let stop = self.read_link(slot, via, &mut reader, &mut scratch);
         self.scratch = scratch;
+        self.follow_users();
         let Some(link) = self.bus.links.get_mut(slot) else { return };
         self.bus.input_held += reader.pending();
         link.reader = reader;

@@ -11,6 +11,7 @@ use super::Bus;
 use super::link::Link;
 use crate::bus::{Admitted, BusError, ClusterSecrets, FrameWriter, LinkNonce, Session};
 use crate::config::{ClusterAuth, ClusterSecret, Config, ValueError};
+use crate::engine::{Control, Input};
 use crate::net::server::Server;
 
 /// What new links are sealed with.
@@ -78,6 +79,11 @@ impl Bus {
         }
     }
 
+    /// Whether only nodes that know the secret are heard.
+    pub(in crate::net) fn is_closed(&self) -> bool {
+        self.seal.as_ref().is_some_and(|seal| seal.required)
+    }
+
     pub(super) fn is_sealing(&self) -> bool {
         self.seal.is_some()
     }
@@ -102,6 +108,7 @@ impl Server {
     pub(in crate::net) fn seal_links(&mut self, config: &Config) -> Result<(), String> {
         let secret = secret_of(config)?;
         self.bus.seal_with(secret, config.cluster_auth, self.poll.registry());
+        self.step(Input::Control(Control::BusClosed(self.bus.is_closed())), u32::MAX);
         Ok(())
     }
 }

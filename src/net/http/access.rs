@@ -3,12 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-
+use super::caller::Caller;
 use super::request::{Method, Request};
 use super::response::Response;
-use crate::net::shell::is_same_secret;
 
 /// How long the answer to a wrong password waits, so that nobody can try many.
 pub(super) const WRONG_PASSWORD: Duration = Duration::from_millis(250);
@@ -17,29 +14,11 @@ pub(super) const WRONG_PASSWORD: Duration = Duration::from_millis(250);
 /// nobody here says yes.
 const ACTION_FIELD: &str = "x-disque-action";
 
-/// Refuses requests without the password, if there is one. It may come by HTTP basic, with any user, or as a bearer token.
-pub(super) fn check_password(request: &Request, password: Option<&[u8]>) -> Result<(), Response> {
-    let Some(expected) = password else { return Ok(()) };
-    let given = request.header("authorization").and_then(given_password);
-    if given.is_some_and(|given| is_same_secret(&given, expected)) {
-        return Ok(());
-    }
-    let refusal = Response::text(401, "this needs the server's password (requirepass)\n");
-    Err(refusal.with("WWW-Authenticate", "Basic realm=\"disque\", charset=\"UTF-8\""))
-}
-
-fn given_password(field: &[u8]) -> Option<Vec<u8>> {
-    let split = field.iter().position(|byte| *byte == b' ')?;
-    let (scheme, rest) = (&field[..split], field[split..].trim_ascii());
-    if scheme.eq_ignore_ascii_case(b"bearer") {
-        return Some(rest.to_vec());
-    }
-    if !scheme.eq_ignore_ascii_case(b"basic") {
-        return None;
-    }
-    let pair = STANDARD.decode(rest).ok()?;
-    let colon = pair.iter().position(|byte| *byte == b':')?;
-    Some(pair[colon + 1..].to_vec())
+/// The answer to a request that proves no user.
+pub(super) fn ask_for_password() -> Response {
+    let refusal =
+        Response::text(401, "this needs the server's password (requirepass), or a user with its password\n");
+    refusal.with("WWW-Authenticate", "Basic realm=\"disque\", charset=\"UTF-8\"")
 }
 
 /// Without a password, pages and jobs are only given to those who name this machine by an address or as localhost: a
@@ -82,19 +61,20 @@ pub(super) fn check_own_page(request: &Request) -> Result<(), Response> {
 /// from elsewhere can make one ask for any address, but cannot hide that it is one.
 pub(super) fn check_program(
     request: &Request,
-    peer: SocketAddr,
-    password: Option<&[u8]>,
-) -> Result<(), (u16, &'static str)> {
-    if let Some(expected) = password {
-        let field = request
-            .header("authorization")
-            .filter(|field| field.to_ascii_lowercase().starts_with(b"bearer "));
-        let given = field.and_then(given_password);
-        if given.is_some_and(|given| is_same_secret(&given, expected)) {
-            return Ok(());
+    caller: Option<Caller>,
+) -> Result<Caller, (u16, &'static str)> {
+    const NO_TOKEN: &str =
+        "NOAUTH send the server's password (requirepass), or user:password, as Authorization: Bearer";
+    match caller {
+        Some(caller) if caller.password.is_none() => {
+            check_local_program(request, caller.peer).map(|()| caller)
         }
-        return Err((401, "NOAUTH send the server's password (requirepass) as Authorization: Bearer"));
+        Some(caller) if caller.is_bearer => Ok(caller),
+        _ => Err((401, NO_TOKEN)),
     }
+}
+
+fn check_local_program(request: &Request, peer: SocketAddr) -> Result<(), (u16, &'static str)> {
     let has = |name: &str| request.header(name).is_some();
     if !peer.ip().to_canonical().is_loopback() || has("forwarded") || has("x-forwarded-for") {
         return Err((403, "NOAUTH commands from other machines need a password; set requirepass"));
@@ -113,8 +93,16 @@ pub(super) fn check_program(
 
 #[cfg(test)]
 mod tests {
+    use super::super::caller::Door;
     use super::super::request::tests::parsed;
     use super::*;
+    use crate::acl::Users;
+
+    const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 5);
+
+    fn door(password: Option<&[u8]>) -> Door {
+        Door { users: Users::default(), requirepass: password.map(<[u8]>::to_vec) }
+    }
 
     fn asking(fields: &str) -> Request {
         parsed(&format!("GET / HTTP/1.1\r\n{fields}\r\n\r\n"))
@@ -122,7 +110,7 @@ mod tests {
 
     #[test]
     fn the_password_is_taken_as_basic_and_as_bearer() {
-        let admitted = |fields: &str| check_password(&asking(fields), Some(b"se:kret")).is_ok();
+        let admitted = |fields: &str| door(Some(b"se:kret")).caller(&asking(fields), PEER).is_some();
         assert!(admitted("Authorization: Bearer se:kret"));
         assert!(admitted("authorization: bearer  se:kret"));
         // any:se:kret
@@ -139,7 +127,7 @@ mod tests {
         ] {
             assert!(!admitted(fields), "{fields}");
         }
-        assert!(check_password(&asking("X: y"), None).is_ok());
+        assert!(door(None).caller(&asking("X: y"), PEER).is_some());
     }
 
     #[test]
@@ -159,7 +147,8 @@ mod tests {
         let from = |ip: &str, line: &str, fields: &str, password: Option<&[u8]>| {
             let text = format!("{line} HTTP/1.1\r\nHost: 127.0.0.1:8711\r\n{fields}\r\n");
             let peer = SocketAddr::new(ip.parse().expect("an address"), 5);
-            check_program(&parsed(&text), peer, password).map_err(|(code, _)| code)
+            let request = parsed(&text);
+            check_program(&request, door(password).caller(&request, peer)).map(drop).map_err(|(code, _)| code)
         };
         let json = "Content-Type: application/json\r\n";
         assert_eq!(from("127.0.0.1", "GET /ping", "User-Agent: curl/8\r\n", None), Ok(()));

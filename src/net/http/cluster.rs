@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::Shared;
 use super::gather::NoAnswer;
+use crate::acl::User;
 use crate::types::{FoundJob, JobSearch, NodeId, Piece, QueueFigures, UnixMillis};
 
 /// How long a node may take for a piece.
@@ -36,6 +37,25 @@ pub(super) struct Queues {
     pub(super) totals: QueueFigures,
     pub(super) sources: Sources,
     pub(super) now: UnixMillis,
+}
+
+impl Queues {
+    /// Those that a user may see, with their sums.
+    pub(super) fn seen_by(self: Arc<Queues>, user: &User) -> Arc<Queues> {
+        if user.may_read(b"*") {
+            return self;
+        }
+        let rows: Vec<QueueFigures> =
+            self.rows.iter().filter(|row| user.may_read(&row.name)).cloned().collect();
+        Arc::new(Queues { totals: totals_of(&rows), rows, sources: self.sources, now: self.now })
+    }
+}
+
+fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFigures {
+    let mut totals = QueueFigures::default();
+    queues.into_iter().for_each(|queue| totals.add(queue));
+    totals.len = totals.len.saturating_sub(totals.letters);
+    totals
 }
 
 /// Figures that were gathered lately.
@@ -73,9 +93,7 @@ impl Shared {
                 }
             }
         })?;
-        let mut totals = QueueFigures::default();
-        queues.values().for_each(|queue| totals.add(queue));
-        totals.len = totals.len.saturating_sub(totals.letters);
+        let totals = totals_of(queues.values());
         let rows = queues.into_values().filter(|queue| !only_keeps_letters(queue)).collect();
         let queues = Arc::new(Queues { rows, totals, sources, now });
         let good_until = Instant::now() + FRESH.max(begin.elapsed() * SHARE);

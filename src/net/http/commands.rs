@@ -16,12 +16,15 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use super::access::{self, WRONG_PASSWORD};
+use super::caller::Caller;
 use super::request::{Method, Request};
 use super::response::Response;
 use super::{Settings, Shared};
 use crate::command;
+use crate::engine::{self, ClientId, Input};
 use crate::net::stream::Stream;
 use crate::resp::{Reply, decode_reply, encode_request};
+use crate::types::{Args, Span};
 
 /// Most bytes of a request's body.
 const MAX_BODY: usize = 64 * 1024 * 1024;
@@ -52,7 +55,7 @@ pub(super) fn is_meant(request: &Request) -> bool {
 /// How long the body of such a request may be: nothing is kept in memory for strangers.
 pub(super) fn max_body(request: &Request, peer: SocketAddr, settings: &Settings) -> Option<usize> {
     let runs = settings.commands && is_meant(request);
-    let may = runs && access::check_program(request, peer, settings.password.as_deref()).is_ok();
+    let may = runs && access::check_program(request, settings.door.caller(request, peer)).is_ok();
     may.then_some(MAX_BODY)
 }
 
@@ -61,6 +64,9 @@ pub(super) struct Line {
     stream: UnixStream,
     /// What was read and is no whole reply yet.
     input: Vec<u8>,
+    /// How it has logged in. A proxy may send requests of several users on one connection.
+    user: Vec<u8>,
+    password: Option<Vec<u8>>,
 }
 
 /// What became of a request.
@@ -77,18 +83,20 @@ pub(super) fn answer(
     shared: &Shared,
     line: &mut Option<Line>,
 ) -> Option<Answer> {
-    let settings = shared.settings();
-    if let Err(refusal) = access::check_program(request, client.1, settings.password.as_deref()) {
-        if refusal.0 == 401 && request.header("authorization").is_some() {
-            thread::sleep(WRONG_PASSWORD);
+    let caller = match access::check_program(request, shared.settings().door.caller(request, client.1)) {
+        Ok(caller) => caller,
+        Err((code, why)) => {
+            if code == 401 && request.header("authorization").is_some() {
+                thread::sleep(WRONG_PASSWORD);
+            }
+            return Some(refuse(code, why));
         }
-        return Some(refuse(refusal.0, refusal.1));
-    }
+    };
     let (commands, is_list) = match commands(request) {
         Ok(commands) => commands,
         Err(why) => return Some(refuse(400, why)),
     };
-    let replies = match run(&commands, client, shared, line, settings.password.as_deref()) {
+    let replies = match run(&commands, client.0, shared, line, &caller) {
         Ok(replies) => replies,
         Err(NotRun::Refused(response)) => return Some(response),
         Err(NotRun::Gone) => return None,
@@ -109,17 +117,17 @@ pub(super) fn answer(
     Some(Answer { response, jobs })
 }
 
-/// The answer did not arrive: the jobs in it go back to their queues.
-pub(super) fn not_reached(jobs: &[Vec<u8>], line: &mut Option<Line>) {
-    if let Some(line) = line
-        && !jobs.is_empty()
-    {
-        let command = std::iter::once(b"ENQUEUE".to_vec()).chain(jobs.iter().cloned());
-        let _ = line.stream.write_all(&encode_request(&command.collect::<Vec<_>>()));
-        // The reply shows that it was done before this connection ends.
-        let _ = line.stream.set_read_timeout(Some(Duration::from_secs(1)));
-        let _ = line.stream.read(&mut [0; 64]);
+/// The answer did not arrive: the jobs in it go back to their queues. The server does that, since workers may not run ENQUEUE.
+pub(super) fn not_reached(mut jobs: Vec<Vec<u8>>, shared: &Shared) {
+    if jobs.is_empty() {
+        return;
     }
+    // If the loop takes no question, the jobs come back after their retry time.
+    let _ = shared.ask(move |server| {
+        let spans: Vec<Span> = (0..jobs.len() as u32).map(Span::Large).collect();
+        let request = engine::Request::Enqueue { ids: Args::new(&spans, &[], &mut jobs).list_from(0) };
+        server.step(Input::Request { client: ClientId::NOBODY, request }, u32::MAX);
+    });
 }
 
 fn refuse(code: u16, why: &str) -> Answer {
@@ -171,10 +179,10 @@ fn words(list: &Value) -> Option<Command> {
     list.as_array()?.iter().map(word).collect()
 }
 
-/// Runs one command for the web page, whose password was checked.
-pub(super) fn run_for_page(words: &[Vec<u8>], peer: SocketAddr, shared: &Shared) -> Result<Reply, Response> {
+/// Runs one command for the web page, with the rights of its user.
+pub(super) fn run_for_page(words: &[Vec<u8>], caller: &Caller, shared: &Shared) -> Result<Reply, Response> {
     let run = || -> Result<Reply, NotRun> {
-        let mut line = Line::open(peer, shared, shared.settings().password.as_deref())?;
+        let mut line = Line::open(caller, shared)?;
         line.stream.write_all(&encode_request(words))?;
         let until = Instant::now() + PAGE_WAITS;
         loop {
@@ -187,7 +195,10 @@ pub(super) fn run_for_page(words: &[Vec<u8>], peer: SocketAddr, shared: &Shared)
         }
     };
     match run() {
-        Ok(Reply::Error(text)) => Err(Response::text(400, String::from_utf8_lossy(&text).into_owned())),
+        Ok(Reply::Error(text)) => {
+            let code = if text.starts_with(b"NOPERM ") { 403 } else { 400 };
+            Err(Response::text(code, String::from_utf8_lossy(&text).into_owned()))
+        }
         Ok(reply) => Ok(reply),
         Err(NotRun::Refused(answer)) => Err(answer.response),
         Err(NotRun::Gone) => Err(Response::unavailable("it takes longer than a minute, and goes on\n")),
@@ -208,14 +219,17 @@ impl From<io::Error> for NotRun {
 
 fn run(
     commands: &[Command],
-    (client, peer): (&TcpStream, SocketAddr),
+    client: &TcpStream,
     shared: &Shared,
     line: &mut Option<Line>,
-    password: Option<&[u8]>,
+    caller: &Caller,
 ) -> Result<Vec<Reply>, NotRun> {
-    let mut kept = match line.take() {
+    let mut kept = match line
+        .take()
+        .filter(|line| line.user == caller.user.name() && line.password == caller.password)
+    {
         Some(line) => line,
-        None => Line::open(peer, shared, password)?,
+        None => Line::open(caller, shared)?,
     };
     let requests: Vec<u8> = commands.iter().flat_map(|words| encode_request(words)).collect();
     kept.stream.write_all(&requests)?;
@@ -225,7 +239,8 @@ fn run(
 }
 
 impl Line {
-    fn open(peer: SocketAddr, shared: &Shared, password: Option<&[u8]>) -> Result<Line, NotRun> {
+    fn open(caller: &Caller, shared: &Shared) -> Result<Line, NotRun> {
+        let peer = caller.peer;
         let (stream, theirs) = UnixStream::pair()?;
         theirs.set_nonblocking(true)?;
         stream.set_read_timeout(Some(STILL_THERE))?;
@@ -233,15 +248,21 @@ impl Line {
         let asked = shared.ask(move |server| server.admit(Stream::Unix(theirs), peer.to_string()));
         asked
             .map_err(|_| NotRun::Refused(refuse(503, "ERR the event loop has not answered for 2 seconds")))?;
-        let mut line = Line { stream, input: Vec::new() };
-        if let Some(password) = password {
-            line.stream.write_all(&encode_request(&[b"AUTH", password]))?;
-            while let reply @ None = line.next_reply()? {
-                drop(reply);
-                line.read_more()?;
+        let name = caller.user.name();
+        let mut line =
+            Line { stream, input: Vec::new(), user: name.to_vec(), password: caller.password.clone() };
+        let Some(password) = &caller.password else { return Ok(line) };
+        line.stream.write_all(&encode_request(&[b"AUTH", name, password]))?;
+        loop {
+            match line.next_reply()? {
+                // Else the commands would run as the default user.
+                Some(Reply::Error(text)) => {
+                    return Err(NotRun::Refused(refuse(403, &String::from_utf8_lossy(&text))));
+                }
+                Some(_) => return Ok(line),
+                None => _ = line.read_more()?,
             }
         }
-        Ok(line)
     }
 
     /// Waits for the next reply for as long as the client does.

@@ -5,12 +5,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use rand::TryRng as _;
-use rand::rngs::SysRng;
-
 use super::{MAX_CONNECTIONS, Settings, Shared};
 use crate::admin::HttpFacts;
-use crate::config::Config;
 use crate::engine::{AskPiece, ClientId, Input, Request};
 use crate::net::server::Server;
 use crate::types::{JobSearch, NodeId, Piece};
@@ -70,19 +66,6 @@ impl Desk {
         }
     }
 
-    /// Takes over parameters that may change while the server runs. `closed` serves nobody but health checks, since HTTP
-    /// cannot tell users apart.
-    pub(crate) fn configure(&self, config: &Config, closed: bool) {
-        let mut settings = Settings::of(config);
-        if closed {
-            // Nobody has it.
-            let mut random = [0; 32];
-            SysRng.try_fill_bytes(&mut random).expect("the system gave random bytes when the server started");
-            settings.password = Some(random.to_vec());
-        }
-        *self.shared.settings.write() = settings;
-    }
-
     /// What it has cost so far.
     pub(super) fn facts(&self) -> HttpFacts {
         let nanos = |span: Duration| u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
@@ -95,6 +78,20 @@ impl Desk {
 }
 
 impl Server {
+    /// Tells the HTTP threads the users, and the parameters that may change while the server runs.
+    pub(in crate::net) fn configure_http(&self) {
+        if let Some(desk) = &self.http {
+            *desk.shared.settings.write() = Settings::of(&self.config, &self.users);
+        }
+    }
+
+    /// The users are loaded: the HTTP threads may accept connections.
+    pub(in crate::net) fn open_http(&self) {
+        if let Some(desk) = &self.http {
+            desk.shared.configured.get_or_init(|| ());
+        }
+    }
+
     /// Asks a node for a piece of what it knows; see `engine/pieces.rs`. The answer comes when the node has given it, if ever.
     pub(super) fn ask_piece(
         &mut self,

@@ -7,11 +7,12 @@
 //! queues as text would then have to be cut into slices by hand, and a stalled loop could not say that it is.
 //!
 //! * `commands`: all commands of the server, for programs that speak HTTP.
-//! * `request`, `response`: bytes of HTTP, within limits. `access`: who may ask.
+//! * `request`, `response`: bytes of HTTP, within limits. `caller`: who asks. `access`: who may.
 //! * `routes`: paths and answers. `gather`: asking the event loop. `cluster`: asking all nodes. `json`: the data of the page.
 //! * `desk`: the side of the event loop.
 
 mod access;
+mod caller;
 mod cluster;
 mod commands;
 mod desk;
@@ -26,9 +27,9 @@ mod schedules;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, SyncSender};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -36,7 +37,9 @@ use mio::Waker;
 use parking_lot::{Mutex, RwLock};
 
 use super::listener::{self, ListenError, Place};
+use crate::acl::Users;
 use crate::config::Config;
+use caller::Door;
 pub(crate) use desk::Desk;
 use desk::Question;
 use request::{ReadError, Reader};
@@ -58,6 +61,8 @@ struct Shared {
     questions: SyncSender<Question>,
     waker: Arc<Waker>,
     settings: RwLock<Settings>,
+    /// Set once the settings hold the users. Until then nobody is served.
+    configured: OnceLock<()>,
     connections: AtomicUsize,
     commanding: AtomicUsize,
     /// Requests by status code.
@@ -68,18 +73,21 @@ struct Shared {
 }
 
 /// What of the configuration may change while the server runs.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 struct Settings {
-    password: Option<Vec<u8>>,
+    door: Arc<Door>,
     page: bool,
     commands: bool,
     metrics_queues: usize,
 }
 
 impl Settings {
-    fn of(config: &Config) -> Settings {
+    fn of(config: &Config, users: &Users) -> Settings {
         Settings {
-            password: config.requirepass.bytes().map(<[u8]>::to_vec),
+            door: Arc::new(Door {
+                users: users.clone(),
+                requirepass: config.requirepass.bytes().map(<[u8]>::to_vec),
+            }),
             page: config.http_page,
             commands: config.http_commands,
             metrics_queues: config.http_metrics_queues as usize,
@@ -97,7 +105,8 @@ pub(crate) fn start(config: &Config, waker: &Arc<Waker>) -> Result<Option<Desk>,
     let shared = Arc::new(Shared {
         questions,
         waker: Arc::clone(waker),
-        settings: RwLock::new(Settings::of(config)),
+        settings: RwLock::new(Settings::of(config, &Users::default())),
+        configured: OnceLock::new(),
         connections: AtomicUsize::new(0),
         commanding: AtomicUsize::new(0),
         requests: Mutex::default(),
@@ -119,6 +128,7 @@ pub(crate) fn start(config: &Config, waker: &Arc<Waker>) -> Result<Option<Desk>,
 }
 
 fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
+    shared.configured.wait();
     loop {
         match listener.accept() {
             Ok((stream, peer)) => admit(stream, peer, shared),
@@ -183,7 +193,7 @@ fn serve(stream: &TcpStream, peer: SocketAddr, place: &mut Occupied) {
         let connection = request.connection();
         let gone = !jobs.is_empty() && commands::is_gone(stream);
         if gone || response.write(stream, connection, request.with_body()).is_err() {
-            return commands::not_reached(&jobs, &mut line);
+            return commands::not_reached(jobs, shared);
         }
         if connection == response::Connection::Close {
             return;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::thread;
 
 use super::access;
+use super::caller::Caller;
 use super::commands;
 use super::gather::Condition;
 use super::json;
@@ -12,7 +13,7 @@ use super::request::{Method, Request};
 use super::response::Response;
 use super::schedules;
 use super::{Settings, Shared};
-use crate::engine::{ClientId, JobStates};
+use crate::engine::JobStates;
 use crate::resp::Reply;
 use crate::types::{JobId, JobSearch, QueueFigures};
 
@@ -23,8 +24,6 @@ const JOBS_SHOWN: usize = 50;
 const MAX_JOBS_SHOWN: usize = 500;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-/// Nobody's: the page learns the result of an action from its next update.
-pub(super) const PAGE: ClientId = ClientId(u64::MAX);
 
 /// The files of the page, which are part of the program.
 const FILES: [(&str, &str, &str); 9] = [
@@ -51,28 +50,30 @@ fn route(request: &Request, peer: SocketAddr, shared: &Shared) -> Result<Respons
         _ => {}
     }
     let settings = shared.settings();
-    if let Err(refusal) = access::check_password(request, settings.password.as_deref()) {
+    let Some(caller) = settings.door.caller(request, peer) else {
         if request.header("authorization").is_some() {
             thread::sleep(access::WRONG_PASSWORD);
         }
-        return Err(refusal);
-    }
+        return Err(access::ask_for_password());
+    };
     if request.path == "/metrics" {
         only(Method::Get, request)?;
+        caller.check_command("info")?;
+        caller.check_queue(None)?;
         let text = shared.metrics()?;
         return Ok(Response::new(200, "text/plain; version=0.0.4; charset=utf-8", text.into_bytes()));
     }
     if !settings.page {
         return Err(not_found(request, &settings));
     }
-    access::check_host(request, settings.password.as_deref())?;
-    page(request, peer, shared, &settings)
+    access::check_host(request, caller.password.as_deref())?;
+    page(request, &caller, shared, &settings)
 }
 
 /// The page, and its requests.
 fn page(
     request: &Request,
-    peer: SocketAddr,
+    caller: &Caller,
     shared: &Shared,
     settings: &Settings,
 ) -> Result<Response, Response> {
@@ -80,29 +81,33 @@ fn page(
         only(Method::Get, request)?;
         return Ok(Response::new(200, kind, text.as_bytes()));
     }
+    // Each look needs the right to the command that tells the same.
+    let looks = |command| only(Method::Get, request).and_then(|()| caller.check_command(command));
     match request.path.as_str() {
         "/api/overview" => {
-            only(Method::Get, request)?;
+            looks("info")?;
             Ok(Response::json(&json::overview(&shared.ask(|server| server.overview())?)))
         }
-        "/api/queues" => only(Method::Get, request).and_then(|()| queues(request, shared)),
-        "/api/queue" => only(Method::Get, request).and_then(|()| queue(request, shared)),
-        "/api/jobs" => only(Method::Get, request).and_then(|()| jobs(request, shared)),
-        "/api/job" => only(Method::Get, request).and_then(|()| job(request, shared)),
-        "/api/plots" => only(Method::Get, request).map(|()| plots(request, shared)),
+        "/api/queues" => looks("qstat").and_then(|()| queues(request, caller, shared)),
+        "/api/queue" => looks("qstat").and_then(|()| queue(request, caller, shared)),
+        "/api/jobs" => looks("jscan").and_then(|()| jobs(request, caller, shared)),
+        "/api/job" => looks("show").and_then(|()| job(request, caller, shared)),
+        "/api/plots" => looks("qstat").map(|()| plots(request, caller, shared)),
         "/api/pause" => {
             only(Method::Post, request)?;
             let form = "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}\n";
-            act(request, peer, shared, json::pause, form)
+            act(request, caller, shared, json::pause, form)
         }
         "/api/order" => {
             only(Method::Post, request)?;
             let form =
                 "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …, \"find\": …}\n";
-            act(request, peer, shared, json::order, form)
+            act(request, caller, shared, json::order, form)
         }
-        "/api/schedules" => only(Method::Get, request).and_then(|()| schedules::list(shared)),
-        "/api/schedule" => only(Method::Post, request).and_then(|()| schedules::act(request, peer, shared)),
+        "/api/schedules" => {
+            looks("cron").and_then(|()| caller.check_queue(None)).and_then(|()| schedules::list(shared))
+        }
+        "/api/schedule" => only(Method::Post, request).and_then(|()| schedules::act(request, caller, shared)),
         _ => Err(not_found(request, settings)),
     }
 }
@@ -160,8 +165,8 @@ fn why_not_ready(condition: &Condition) -> String {
 }
 
 /// The queues that fit, in the requested order.
-fn queues(request: &Request, shared: &Shared) -> Result<Response, Response> {
-    let all = shared.cluster_queues()?;
+fn queues(request: &Request, caller: &Caller, shared: &Shared) -> Result<Response, Response> {
+    let all = shared.cluster_queues()?.seen_by(&caller.user);
     let mut rows: Vec<&QueueFigures> = all.rows.iter().collect();
     if let Some(find) = request.parameter("find").filter(|find| !find.is_empty()) {
         let find = find.to_ascii_lowercase();
@@ -195,8 +200,9 @@ fn order(sort: &[u8], queue: &QueueFigures) -> Reverse<u64> {
 }
 
 /// One queue; one that nobody knows has nothing in it.
-fn queue(request: &Request, shared: &Shared) -> Result<Response, Response> {
+fn queue(request: &Request, caller: &Caller, shared: &Shared) -> Result<Response, Response> {
     let name = request.parameter("name").ok_or_else(|| Response::text(400, "name=… is missing\n"))?;
+    caller.check_queue(Some(&name))?;
     let all = shared.cluster_queues()?;
     let known = all.rows.iter().find(|row| *row.name == *name);
     let unknown = QueueFigures { name: name.into(), ..QueueFigures::default() };
@@ -204,7 +210,7 @@ fn queue(request: &Request, shared: &Shared) -> Result<Response, Response> {
 }
 
 /// Jobs by queue, state and text; the first ones, or those behind a place that an earlier answer has named.
-fn jobs(request: &Request, shared: &Shared) -> Result<Response, Response> {
+fn jobs(request: &Request, caller: &Caller, shared: &Shared) -> Result<Response, Response> {
     let mut states = JobStates::default();
     let state = request.parameter("state").unwrap_or_default();
     let dead = state == b"dead";
@@ -216,8 +222,11 @@ fn jobs(request: &Request, shared: &Shared) -> Result<Response, Response> {
         Some(place) => Some(json::place(&place).ok_or_else(|| Response::text(400, "after=… is no place\n"))?),
         None => None,
     };
-    let found = shared.cluster_jobs(JobSearch {
-        queue: request.parameter("queue").map(Into::into),
+    let queue = request.parameter("queue");
+    // Nodes search the traces of all queues, whichever is named.
+    caller.check_queue(queue.as_deref().filter(|_| !state.eq_ignore_ascii_case(b"done")))?;
+    let mut found = shared.cluster_jobs(JobSearch {
+        queue: queue.map(Into::into),
         dead,
         states: states.bits(),
         text: request.parameter("find").unwrap_or_default().into(),
@@ -226,24 +235,32 @@ fn jobs(request: &Request, shared: &Shared) -> Result<Response, Response> {
         before: None,
         most: request.number("limit").unwrap_or(JOBS_SHOWN).clamp(1, MAX_JOBS_SHOWN) as u32,
     })?;
+    // An ID finds its job in any queue, and dead letters lie in another queue than the one that was named.
+    if !found.jobs.iter().all(|job| caller.sees(job)) {
+        found.jobs.retain(|job| caller.sees(job));
+        found.matches = found.jobs.len() as u64;
+    }
     Ok(Response::json(&json::jobs(&found)))
 }
 
 /// One job, as each node knows it.
-fn job(request: &Request, shared: &Shared) -> Result<Response, Response> {
+fn job(request: &Request, caller: &Caller, shared: &Shared) -> Result<Response, Response> {
     let id = request.parameter("id").unwrap_or_default();
     JobId::parse(&id).map_err(|_| Response::text(400, "id=… is not the ID of a job\n"))?;
-    let (places, now) = shared.everywhere(&id)?;
+    let (mut places, now) = shared.everywhere(&id)?;
+    places.retain(|(_, job)| caller.sees(job));
     json::job_everywhere(&places, now)
         .map(|job| Response::json(&job))
         .ok_or_else(|| Response::text(404, "no node knows the job: it is over, or has never been\n"))
 }
 
-/// The points of the last hours, of one queue or of all.
-fn plots(request: &Request, shared: &Shared) -> Response {
+/// The points of the last hours, of one queue or of all; none of what the user may not see.
+fn plots(request: &Request, caller: &Caller, shared: &Shared) -> Response {
     let queue = request.parameter("queue");
     let history = shared.history.lock();
-    let (points, period) = (history.points(queue.as_deref()), history.period);
+    let may = caller.check_queue(queue.as_deref()).is_ok();
+    let points = if may { history.points(queue.as_deref()) } else { Vec::new() };
+    let period = history.period;
     drop(history);
     Response::json(&json::plots(&points, period))
 }
@@ -251,7 +268,7 @@ fn plots(request: &Request, shared: &Shared) -> Response {
 /// Runs the command that the page wants: the commands decide what may be done, and are seen where others are.
 fn act(
     request: &Request,
-    peer: SocketAddr,
+    caller: &Caller,
     shared: &Shared,
     wish: impl Fn(&[u8]) -> Option<Vec<Vec<u8>>>,
     form: &'static str,
@@ -259,8 +276,8 @@ fn act(
     access::check_own_page(request)?;
     let words = wish(&request.body).ok_or_else(|| Response::text(400, form))?;
     let text: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
-    tracing::info!(command = text.join(" "), %peer, "the web page runs a command");
-    let reply = commands::run_for_page(&words, peer, shared)?;
+    tracing::info!(command = text.join(" "), peer = %caller.peer, "the web page runs a command");
+    let reply = commands::run_for_page(&words, caller, shared)?;
     shared.forget_figures();
     Ok(Response::json(&match reply {
         Reply::Integer(jobs) => serde_json::json!({ "jobs": jobs }),

@@ -1,14 +1,12 @@
 //! Schedules on the web page: when they run next, what came of the last run, and the buttons beside them.
 
-use std::net::SocketAddr;
-
 use serde_json::{Value, json};
 
+use super::caller::Caller;
 use super::request::Request;
 use super::response::Response;
-use super::routes::PAGE;
-use super::{Shared, access, json as shown};
-use crate::engine::{CronRequest, Input, JobDetails, Request as Command, ScheduleDetails};
+use super::{Shared, access, commands, json as shown};
+use crate::engine::{JobDetails, ScheduleDetails};
 use crate::types::extras::{ENDED, RESULT};
 
 /// All schedules, with what this node knows of their last jobs.
@@ -48,7 +46,7 @@ fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
 }
 
 /// CRON RUN, PAUSE or RESUME.
-pub(super) fn act(request: &Request, peer: SocketAddr, shared: &Shared) -> Result<Response, Response> {
+pub(super) fn act(request: &Request, caller: &Caller, shared: &Shared) -> Result<Response, Response> {
     access::check_own_page(request)?;
     let wish: Option<Value> = serde_json::from_slice(&request.body).ok();
     let name = wish.as_ref().and_then(|wish| shown::name(wish.get("name")?));
@@ -58,18 +56,13 @@ pub(super) fn act(request: &Request, peer: SocketAddr, shared: &Shared) -> Resul
         return Err(Response::text(400, text));
     };
     tracing::info!(
-        schedule = %String::from_utf8_lossy(&name), action, %peer,
+        schedule = %String::from_utf8_lossy(&name), action, peer = %caller.peer,
         "a schedule was told something on the web page"
     );
-    let action = action.to_owned();
-    shared.ask_loaded(move |server| {
-        let name = &name[..];
-        let request = match action.as_str() {
-            "run" => CronRequest::Run { name },
-            "pause" => CronRequest::Pause { name },
-            _ => CronRequest::Resume { name },
-        };
-        server.step(Input::Request { client: PAGE, request: Command::Cron(Box::new(request)) }, u32::MAX);
-    })?;
+    commands::run_for_page(
+        &[b"CRON".to_vec(), action.to_uppercase().into_bytes(), name.to_vec()],
+        caller,
+        shared,
+    )?;
     Ok(Response::json(&json!({})))
 }

@@ -1,14 +1,12 @@
 //! ACL: telling, changing and storing the users.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use crate::acl::{CATEGORIES, User, commands_of};
 use crate::command::{Runs, integer, resolve};
-use crate::net::durable;
-use crate::net::process::os_text;
 use crate::net::server::Server;
 use crate::resp::Value;
 use crate::types::{Args, Span};
@@ -34,11 +32,7 @@ impl Server {
                 self.reply(slot, user);
             }
             (b"setuser", 3..) => self.acl_set(slot, args),
-            (b"deluser", 3..) => {
-                let removed = args.iter().skip(2).filter(|name| self.users.remove(name)).count();
-                self.reply(slot, Value::Int(removed as i64));
-                self.rights_changed();
-            }
+            (b"deluser", 3..) => self.acl_delete(slot, args),
             (b"cat", 2) => self.reply(slot, Value::Array(CATEGORIES.iter().map(|name| Value::bulk(*name)).collect())),
             (b"cat", 3) => match commands_of(args.at(2)) {
                 Some(commands) => {
@@ -66,12 +60,21 @@ impl Server {
     }
 
     fn acl_set(&mut self, slot: u32, args: &Args<'_>) {
-        match self.users.set(args.at(2), args.iter().skip(3)) {
+        let mut users = self.users.clone();
+        match users.set(args.at(2), args.iter().skip(3)).and_then(|()| self.change_users(&users)) {
             Ok(()) => {
                 self.reply_ok(slot);
-                self.rights_changed();
                 tracing::info!(user = %String::from_utf8_lossy(args.at(2)), "a user was changed");
             }
+            Err(text) => self.refuse(slot, format!("ERR {text}").as_bytes()),
+        }
+    }
+
+    fn acl_delete(&mut self, slot: u32, args: &Args<'_>) {
+        let mut users = self.users.clone();
+        let removed = args.iter().skip(2).filter(|name| users.remove(name)).count();
+        match self.change_users(&users) {
+            Ok(()) => self.reply(slot, Value::Int(removed as i64)),
             Err(text) => self.refuse(slot, format!("ERR {text}").as_bytes()),
         }
     }
@@ -119,7 +122,7 @@ impl Server {
 
     /// Whether a user may run a command, without running it.
     fn acl_dryrun(&mut self, slot: u32, args: &Args<'_>) {
-        let Some(user) = self.users.get(args.at(2)).map(Rc::clone) else {
+        let Some(user) = self.users.get(args.at(2)).map(Arc::clone) else {
             let text = [b"ERR User '", args.at(2), b"' not found"].concat();
             return self.refuse(slot, &text);
         };
@@ -140,28 +143,6 @@ impl Server {
             Ok(()) => self.reply_ok(slot),
             Err(denied) => self.reply(slot, Value::bulk(denied.text(&user))),
         }
-    }
-
-    fn save_users(&self) -> Result<(), String> {
-        let path = self.config.aclfile.as_ref().ok_or("there is no aclfile; set it, and restart")?;
-        let path = self.config.path_of(path);
-        durable::update(&path, self.users.file().as_bytes()).map_err(|error| {
-            tracing::warn!(%error, path = %path.display(), "the users cannot be saved");
-            format!("the users cannot be saved: {}", os_text(&error))
-        })
-    }
-
-    /// Takes the users of `aclfile`, if there is one.
-    pub(in crate::net) fn load_users(&mut self) -> Result<(), String> {
-        let path = self.config.aclfile.as_ref().ok_or("there is no aclfile; set it, and restart")?;
-        let path = self.config.path_of(path);
-        let text = std::fs::read(&path);
-        let text = text.map_err(|error| {
-            format!("aclfile {}: {} (make an empty one to begin with)", path.display(), os_text(&error))
-        })?;
-        self.users.load(&text).map_err(|why| format!("aclfile {}: {why}", path.display()))?;
-        self.rights_changed();
-        Ok(())
     }
 }
 

@@ -95,10 +95,9 @@ impl Server {
         if parameter == Parameter::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }
-        let closed = !self.default_may_everything();
-        self.http.iter().for_each(|desk| desk.configure(&self.config, closed));
+        self.configure_http();
         if parameter == Parameter::RequirePass && self.operator.has_users {
-            self.rights_changed();
+            self.rights_changed(&self.users.default_user().clone());
         }
         self.change_sync_policy();
         if tell_engine {

@@ -189,26 +189,3 @@ impl Server {
 const NOAUTH_HELLO: &[u8] = b"NOAUTH HELLO must be called with the client already authenticated, otherwise the \
     HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
     version at the same time";
-
-/// Compares whole secrets in a time that depends on the length of what was sent only.
-pub(in crate::net) fn is_same_secret(given: &[u8], expected: &[u8]) -> bool {
-    let same_len = given.len() == expected.len();
-    let differing = given.iter().enumerate().fold(0, |differing, (i, byte)| {
-        differing | (byte ^ expected.get(i % expected.len().max(1)).copied().unwrap_or(0))
-    });
-    // `black_box` keeps the loop from ending at the first difference.
-    same_len && std::hint::black_box(differing) == 0
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn secrets_are_compared_as_a_whole() {
-        assert!(is_same_secret(b"sekret", b"sekret"));
-        for wrong in [&b"sekre"[..], b"sekret\0junk", b"Sekret", b"", b"sekretsekret"] {
-            assert!(!is_same_secret(wrong, b"sekret"), "{wrong:?}");
-        }
-    }
-}

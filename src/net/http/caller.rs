@@ -1,0 +1,97 @@
+//! Who sends a request: the user that its `Authorization` names and proves, and what that user may see.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::request::Request;
+use super::response::Response;
+use crate::acl::{User, Users, Verified};
+use crate::command::lookup;
+use crate::types::FoundJob;
+use crate::types::extras::{ENDED, ENDED_IN};
+
+/// The users and the password, as the event loop has last told them.
+pub(super) struct Door {
+    pub(super) users: Users,
+    pub(super) requirepass: Option<Vec<u8>>,
+}
+
+/// Somebody who may come in.
+pub(super) struct Caller {
+    pub(super) user: Arc<User>,
+    /// What proved it; `None` for the default user if that needs no password.
+    pub(super) password: Option<Vec<u8>>,
+    /// Whether it came as a bearer token, which no browser sends by itself.
+    pub(super) is_bearer: bool,
+    pub(super) peer: SocketAddr,
+}
+
+impl Door {
+    /// Who asks; `None` if the request proves nothing and must.
+    ///
+    /// HTTP basic brings user and password; a name that no user has means the default user. A bearer token is `user:password`,
+    /// or the password of the default user.
+    pub(super) fn caller(&self, request: &Request, peer: SocketAddr) -> Option<Caller> {
+        let requirepass = self.requirepass.as_deref();
+        let Some((token, is_bearer)) = request.header("authorization").and_then(token) else {
+            let user = Arc::clone(self.users.default_user());
+            return self.users.is_open(requirepass).then_some(Caller {
+                user,
+                password: None,
+                is_bearer: false,
+                peer,
+            });
+        };
+        let pair = token.iter().position(|byte| *byte == b':').map(|at| (&token[..at], &token[at + 1..]));
+        let (name, password): (&[u8], &[u8]) = match pair {
+            Some((name, password)) if self.users.get(name).is_some() => (name, password),
+            Some((_, password)) if !is_bearer => (b"default", password),
+            _ => (b"default", &token),
+        };
+        let (user, password) = match self.users.verify(name, password, requirepass)? {
+            Verified::User(user) => (user, Some(password.to_vec())),
+            Verified::Anybody => (Arc::clone(self.users.default_user()), None),
+        };
+        Some(Caller { user, password, is_bearer, peer })
+    }
+}
+
+/// What the field brings, and whether it is a bearer token.
+fn token(field: &[u8]) -> Option<(Vec<u8>, bool)> {
+    let split = field.iter().position(|byte| *byte == b' ')?;
+    let rest = field[split..].trim_ascii();
+    match field[..split].to_ascii_lowercase().as_slice() {
+        b"bearer" => Some((rest.to_vec(), true)),
+        b"basic" => Some((STANDARD.decode(rest).ok()?, false)),
+        _ => None,
+    }
+}
+
+impl Caller {
+    /// Refuses what the user could not learn by this command, either.
+    pub(super) fn check_command(&self, name: &str) -> Result<(), Response> {
+        let spec = lookup(name.as_bytes()).expect("routes name commands that exist");
+        self.user.may_run(spec).map_err(|denied| Response::text(403, denied.text(&self.user) + "\n"))
+    }
+
+    /// Refuses a look at a queue that is not the user's; `None` stands for all queues.
+    pub(super) fn check_queue(&self, queue: Option<&[u8]>) -> Result<(), Response> {
+        match queue {
+            _ if self.user.may_read(queue.unwrap_or(b"*")) => Ok(()),
+            Some(_) => Err(Response::text(403, "the user has no right to this queue\n")),
+            None => {
+                Err(Response::text(403, "this is about all queues, and the user has a right to some only\n"))
+            }
+        }
+    }
+
+    /// Whether the user may see a job, or the trace of one.
+    pub(super) fn sees(&self, found: &FoundJob<'_>) -> bool {
+        let extras = &found.job.extras;
+        let queue = if extras.get(ENDED).is_some() { extras.get(ENDED_IN) } else { Some(&*found.job.queue) };
+        self.user.may_read(queue.unwrap_or(b"*"))
+    }
+}

@@ -1,0 +1,84 @@
+//! What a user with a right to some queues sees of the others: nothing.
+//!
+//! The engine knows no rights. So the shell takes jobs out of requests if it cannot tell whose they are, and takes out of replies
+//! what belongs to others. An ID proves no right: that of a job with a key follows from queue and key.
+
+use crate::acl::User;
+use crate::engine::{Engine, JobEnd, OnceAdded, Refusal, Reply, Request};
+use crate::types::extras::{ENDED, ENDED_IN};
+use crate::types::{Extras, JobId, Span};
+
+/// The request without the jobs whose queues this node does not know. Other nodes would act on them without a question.
+pub(super) fn without_unknown_jobs<'a>(
+    mut request: Request<'a>,
+    engine: &Engine,
+    room: &'a mut Vec<Span>,
+) -> Result<Request<'a>, Refusal> {
+    let is_unknown = |id: &JobId| engine.queue_of(id).is_none();
+    match &mut request {
+        Request::AckJob { ids, .. }
+        | Request::FastAck { ids }
+        | Request::DelJob { ids }
+        | Request::Enqueue { ids }
+        | Request::Nack { ids, .. }
+        | Request::Dequeue { ids }
+        | Request::Cancel { ids } => {
+            *ids = ids.filtered(room, |id| !JobId::parse(id).is_ok_and(|id| is_unknown(&id)));
+        }
+        Request::AddUnique(add) => {
+            if matches!(&add.unique.once_added, Some(OnceAdded::EndJob { id, .. }) if is_unknown(id)) {
+                return Err(Refusal::UnknownJob);
+            }
+        }
+        _ => {}
+    }
+    Ok(request)
+}
+
+/// Whether a reply may tell of queues that its request did not name.
+#[inline]
+pub(super) fn may_tell_of_others(reply: &Reply) -> bool {
+    matches!(
+        reply,
+        Reply::QueueScan { .. } | Reply::JobScan { .. } | Reply::JobScanAll { .. } | Reply::Ends(_)
+    )
+}
+
+/// Such a reply with only what the user may see; `None` if it may see all.
+#[cold]
+pub(super) fn narrowed(reply: &Reply, user: &User, engine: &Engine) -> Option<Reply> {
+    if user.may_read(b"*") {
+        return None;
+    }
+    let sees = |id: &JobId| engine.queue_of(id).is_some_and(|queue| user.may_read(queue));
+    Some(match reply {
+        Reply::QueueScan { cursor, queues } => {
+            Reply::QueueScan { cursor: *cursor, queues: those(queues, |queue| user.may_read(queue)) }
+        }
+        Reply::JobScan { cursor, jobs } => Reply::JobScan { cursor: *cursor, jobs: those(jobs, sees) },
+        Reply::JobScanAll { cursor, jobs } => {
+            Reply::JobScanAll { cursor: *cursor, jobs: those(jobs, |job| sees(&job.id)) }
+        }
+        Reply::Ends(ends) => Reply::Ends(ends.iter().map(|(id, end)| (*id, end_for(user, end))).collect()),
+        _ => return None,
+    })
+}
+
+fn those<T: Clone>(all: &[T], keeps: impl Fn(&T) -> bool) -> Vec<T> {
+    all.iter().filter(|one| keeps(one)).cloned().collect()
+}
+
+/// What WAITJOB tells a user. The trace may have come from another node since the request was judged.
+fn end_for(user: &User, end: &JobEnd) -> JobEnd {
+    let JobEnd::Ended(trace) = end else { return end.clone() };
+    match trace.get(ENDED_IN) {
+        Some(queue) if user.may_read(queue) => end.clone(),
+        Some(_) => JobEnd::Unknown,
+        // It may be the user's own job, which has left no trace.
+        None => {
+            let mut reason = Extras::NONE;
+            reason.set(ENDED, trace.get(ENDED).unwrap_or_default());
+            JobEnd::Ended(reason)
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Where users come from and where changes go: commands, `aclfile`, the node table and the other nodes.
+//!
+//! The engine holds the users that count (`engine/policy/users.rs`). Every change goes there first, and the shell then takes
+//! what the engine has, just as it does after a change on another node.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::durable;
+use super::process::os_text;
+use super::server::Server;
+use crate::acl::Users;
+use crate::engine::{Control, Input, UserRules, UsersChange};
+
+impl Server {
+    /// At the start: the users of the node table, and what somebody has edited in `aclfile` since this node last saw it. A line
+    /// that nobody has touched undoes no command, and neither does the file of a new node.
+    pub(super) fn start_users(&mut self) -> Result<(), String> {
+        self.adopt_users();
+        if self.config.aclfile.is_none() {
+            return Ok(());
+        }
+        let file = self.read_users()?;
+        let edits = difference(self.engine.users_in_file(), &file);
+        self.submit_users(UsersChange { file: Some(file), yields: !self.engine.knows_users(), ..edits })
+    }
+
+    /// ACL SETUSER and DELUSER: these are the users from now on.
+    pub(super) fn change_users(&mut self, users: &Users) -> Result<(), String> {
+        self.submit_users(difference(&self.users.rules(), &users.rules()))
+    }
+
+    /// ACL LOAD: the users of the file, and no others.
+    pub(super) fn load_users(&mut self) -> Result<(), String> {
+        let file = self.read_users()?;
+        let change = difference(&self.users.rules(), &file);
+        self.submit_users(UsersChange { file: Some(file), ..change })
+    }
+
+    /// ACL SAVE.
+    pub(super) fn save_users(&mut self) -> Result<(), String> {
+        let path = self.aclfile()?;
+        durable::update(&path, self.users.file().as_bytes()).map_err(|error| {
+            tracing::warn!(%error, path = %path.display(), "the users cannot be saved");
+            format!("the users cannot be saved: {}", os_text(&error))
+        })?;
+        self.submit_users(UsersChange { file: Some(self.users.rules()), ..UsersChange::default() })
+    }
+
+    /// Takes the users that the engine has, if they have changed.
+    #[inline]
+    pub(super) fn follow_users(&mut self) {
+        if self.users_version != self.engine.users_version() {
+            self.adopt_users();
+        }
+    }
+
+    #[cold]
+    fn adopt_users(&mut self) {
+        let earlier_default = Arc::clone(self.users.default_user());
+        self.users_version = self.engine.users_version();
+        self.users.adopt(&self.engine.users());
+        self.rights_changed(&earlier_default);
+    }
+
+    fn submit_users(&mut self, change: UsersChange) -> Result<(), String> {
+        if !self.engine.has_room_for_users(&change.set) {
+            return Err("There is no room for more users, whose rules may take 4 MB in all".to_owned());
+        }
+        let changes = !change.set.is_empty() || !change.removed.is_empty();
+        if changes && !self.engine.is_alone() && !self.bus.is_closed() {
+            tracing::warn!(
+                "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
+            );
+        }
+        self.step(Input::Control(Control::Users(Box::new(change))), u32::MAX);
+        self.follow_users();
+        match self.nodes_file.next_retry() {
+            Some(_) => {
+                Err("The change holds, but the node table cannot be saved; the log says why".to_owned())
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn aclfile(&self) -> Result<PathBuf, String> {
+        let path = self.config.aclfile.as_ref().ok_or("there is no aclfile; set it, and restart")?;
+        Ok(self.config.path_of(path))
+    }
+
+    fn read_users(&self) -> Result<UserRules, String> {
+        let path = self.aclfile()?;
+        let text = std::fs::read(&path).map_err(|error| {
+            format!("aclfile {}: {} (make an empty one to begin with)", path.display(), os_text(&error))
+        })?;
+        let mut users = Users::default();
+        users.load(&text).map_err(|why| format!("aclfile {}: {why}", path.display()))?;
+        Ok(users.rules())
+    }
+}
+
+/// The change that makes `new` of `old`.
+fn difference(old: &UserRules, new: &UserRules) -> UsersChange {
+    let mut set = new.clone();
+    set.retain(|name, rules| old.get(name) != Some(rules));
+    let removed = old.keys().filter(|name| !new.contains_key(*name)).cloned().collect();
+    UsersChange { set, removed, ..UsersChange::default() }
+}
