@@ -64,18 +64,11 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::QPeek { queue, .. }
         | Request::QStat { queue }
         | Request::Global(Global::Len(queue) | Global::Queue(queue))
-        | Request::Pause { queue, change: None, .. }
-        | Request::QConf(QConf::Get { queue, .. }) => see(Need::Queue(queue, Right::Read)),
-        Request::Pause { queue, change: Some(_), .. }
-        | Request::QPurge { queue, .. }
-        | Request::QConf(QConf::Del { queue, .. }) => see(Need::Queue(queue, Right::Both)),
-        Request::QConf(QConf::Set { queue, values }) => {
-            see(Need::Queue(queue, Right::Both));
-            // Jobs that are given up go to the queue that this field names.
-            if values.iter().any(|(field, _)| *field == PolicyField::DeadQueue) {
-                see(Need::AllQueues);
-            }
+        | Request::Pause { queue, change: None, .. } => see(Need::Queue(queue, Right::Read)),
+        Request::Pause { queue, change: Some(_), .. } | Request::QPurge { queue, .. } => {
+            see(Need::Queue(queue, Right::Both))
         }
+        Request::QConf(request) => needs_of_qconf(request, see),
         Request::Move { from, what } => {
             see(Need::Queue(from, Right::Both));
             moved_into(what).into_iter().for_each(see);
@@ -102,11 +95,29 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         // A schedule is known by its name, to all; pieces go through all queues.
         Request::Cron(_) | Request::AskPiece(_) => see(Need::AllQueues),
         // The cursor of this scan is made of the name of a queue.
-        Request::Global(Global::Scan { .. }) | Request::QConf(QConf::List) => {
-            see(Need::Queue(b"*", Right::Read))
-        }
+        Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         Request::Hello => {}
         Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
+    }
+}
+
+fn needs_of_qconf<'a>(request: &QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
+    let of_tenant = |field: &PolicyField| PolicyField::OF_TENANTS.contains(field).then_some(Need::Operator);
+    match request {
+        QConf::List => see(Need::Queue(b"*", Right::Read)),
+        QConf::Get { queue, .. } => see(Need::Queue(queue, Right::Read)),
+        QConf::Del { queue, fields } => {
+            see(Need::Queue(queue, Right::Both));
+            fields.iter().filter_map(of_tenant).for_each(see);
+        }
+        QConf::Set { queue, values } => {
+            see(Need::Queue(queue, Right::Both));
+            // Jobs that are given up go to the queue that this field names.
+            if values.iter().any(|(field, _)| *field == PolicyField::DeadQueue) {
+                see(Need::AllQueues);
+            }
+            values.iter().filter_map(|(field, _)| of_tenant(field)).for_each(see);
+        }
     }
 }
 

@@ -126,6 +126,16 @@ impl User {
         self.may_use(queue, Right::Read).is_ok()
     }
 
+    /// Whether it is a user of a tenant: one of its patterns lies within the tenant's queues. Those who have all queues belong to none.
+    pub fn belongs_to(&self, tenant: &[u8]) -> bool {
+        let is_within = |rule: &QueueRule| {
+            tenant
+                .strip_suffix(b"*")
+                .map_or(rule.pattern == tenant, |prefix| rule.pattern.starts_with(prefix))
+        };
+        self.queues.iter().any(is_within) && !self.has_all_queues()
+    }
+
     /// Whether it still has each right that it had as `earlier`.
     pub fn has_kept_rights_of(&self, earlier: &User) -> bool {
         let has_queues =

@@ -17,6 +17,7 @@ impl Engine {
         self.wheel.audit(&self.jobs)?;
         self.nodes.audit()?;
         self.audit_work()?;
+        self.audit_tenants()?;
         let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
         let mut queued_of: BTreeMap<u32, usize> = BTreeMap::new();
         let mut bytes = 0;

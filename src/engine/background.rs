@@ -111,6 +111,11 @@ const ALL: &[Work] = &[
         next: |engine| engine.subscriptions.next_deadline(),
         go_on: Engine::look_at_subscriptions,
     },
+    Work {
+        name: "jobs of new tenants that are not counted",
+        next: |engine| engine.tenants.are_counting().then_some(engine.now),
+        go_on: |engine, _| engine.go_on_counting(),
+    },
     Work { name: "other nodes", next: |engine| engine.nodes.next_deadline(), go_on: Engine::tick_nodes },
     Work {
         name: "policies that are not stored",

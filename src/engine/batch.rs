@@ -20,6 +20,7 @@ use super::queue::Queue;
 use super::replication::Confirm;
 use super::reply::{Refusal, Reply};
 use super::request::{AddJobs, Replication};
+use super::tenants::Usage;
 use crate::bus::{Message, Sibling};
 use crate::types::{JobId, JobImage, Millis, NodeIndex};
 
@@ -67,6 +68,11 @@ impl Engine {
     pub(super) fn add_jobs(&mut self, client: ClientId, request: AddJobs<'_>, out: &mut Effects) {
         let AddJobs { model, bodies } = request;
         let (queue, maxlen) = (model.queue, model.maxlen);
+        let bytes: usize = bodies.iter().map(|body| body.len()).sum();
+        let all = Usage { jobs: bodies.len() as u64, bytes: bytes as u64 };
+        if let Err(refusal) = self.check_tenants(queue, all) {
+            return out.reply(client, Reply::Refused(refusal));
+        }
         let mut draft = Err(Refusal::OutOfMemory);
         self.draft(model, None, out, |_, checked, _| draft = checked);
         let draft = match draft {
@@ -77,7 +83,8 @@ impl Engine {
         if maxlen.is_some_and(|maxlen| (len + bodies.len()) as u64 > maxlen.get()) {
             return out.reply(client, Reply::Refused(Refusal::QueueTooLong));
         }
-        let bytes: usize = bodies.iter().map(|body| body.len()).sum();
+        // The draft has paid for one.
+        self.charge_tenants(queue, all.jobs.saturating_sub(1));
         let jobs: Vec<JobIndex> = bodies
             .into_iter()
             .map(|body| self.make(Draft { body: body.into_body(), ..draft.clone() }))

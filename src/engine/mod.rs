@@ -74,6 +74,7 @@ mod settings;
 mod subscriptions;
 mod successor;
 mod sweep;
+mod tenants;
 mod topics;
 mod traces;
 mod unique;
@@ -200,6 +201,7 @@ pub struct Engine {
     recovery: Recovery,
     storing_policies: policy::Storing,
     users: policy::UserRows,
+    tenants: tenants::Tenants,
 }
 
 /// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
@@ -260,6 +262,7 @@ impl Engine {
             recovery: Recovery::default(),
             storing_policies: policy::Storing::default(),
             users: policy::UserRows::default(),
+            tenants: tenants::Tenants::default(),
         };
         engine.load_policies(nodes);
         engine.note_able_nodes();
@@ -436,6 +439,7 @@ impl Engine {
         self.jobs.clear();
         self.queues.clear();
         self.memory.forget_jobs();
+        self.tenants.forget_jobs();
         self.in_state = [0; 4];
     }
 

@@ -359,6 +359,10 @@ pub enum Refusal {
     QueueTooLong,
     /// The queue is as long as it may be.
     QueueFull,
+    /// The queues of a tenant together hold as many jobs or bytes as they may.
+    TenantFull,
+    /// Clients add jobs to the queues of a tenant faster than they may.
+    TenantTooFast,
     /// The queue is paused in input.
     Paused,
     /// The job was cancelled, or its queue was purged.

@@ -18,6 +18,7 @@ use super::life::{Cause, Draft, Due};
 use super::policy::PolicyField;
 use super::reply::{Refusal, Reply};
 use super::request::{AddJob, JobState, Replication, TopicRequest};
+use super::tenants::Usage;
 use crate::types::extras::{KEEP, MAX_TARGETS, PREPARED, Pairs, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Body, Derivation, EndReason, Filter, Millis, Span32};
@@ -102,6 +103,8 @@ impl Engine {
         ttl: Millis,
         retry: Span32,
     ) -> Result<Span32, Refusal> {
+        self.check_tenants(request.queue, Usage { jobs: 1, bytes: request.body.len() as u64 })?;
+        self.charge_tenants(request.queue, 1);
         // The queue keeps its policy at hand, and with it the filters.
         let name = name.unwrap_or_else(|| self.queues.intern(request.queue));
         let policy = self.queues.open(name, self.now).policy.clone();

@@ -11,6 +11,7 @@ use super::log_limit::{LogLimit, Said};
 use super::process::memory_limit;
 use super::server::Server;
 use super::stream::Stream;
+use crate::acl::Verified;
 use crate::config::Config;
 use crate::engine::ClientId;
 use crate::resp::ProtocolError;
@@ -125,13 +126,32 @@ impl Server {
 
     /// Refuses a wrong password, after a while.
     pub(super) fn refuse_password(&mut self, slot: u32, text: &'static str) {
+        self.refuse_slowly(slot, text);
+        let client = self.clients.acting(slot);
+        if let Some(unsaid) = self.guard.log.due(Said::WrongPassword, self.now) {
+            tracing::warn!(peer = %client.about.peer, unsaid, "A client gave a wrong password");
+        }
+    }
+
+    /// Refuses a login after a while, so that a client cannot keep the server busy with trying again.
+    pub(super) fn refuse_slowly(&mut self, slot: u32, text: &'static str) {
         let client = self.clients.acting(slot);
         // As if the engine had yet to answer.
         client.blocked = true;
         self.guard.guessers.push_back((self.now + WRONG_PASSWORD, client.id, text));
-        if let Some(unsaid) = self.guard.log.due(Said::WrongPassword, self.now) {
-            tracing::warn!(peer = %client.about.peer, unsaid, "A client gave a wrong password");
-        }
+    }
+
+    /// Whether a tenant of this user has all the connections that it may have, without this one.
+    pub(super) fn is_tenant_crowded(&self, slot: u32, verified: &Verified) -> bool {
+        let Verified::User(user) = verified else { return false };
+        self.engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, most)| {
+            let others = self
+                .clients
+                .iter()
+                .filter(|(other, client)| *other != slot && client.closing != Closing::Now);
+            let users = others.filter_map(|(_, client)| client.about.user.as_ref());
+            users.filter(|user| user.belongs_to(tenant)).count() >= most as usize
+        })
     }
 
     /// Answers those who have waited long enough since their wrong password.

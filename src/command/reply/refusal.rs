@@ -12,6 +12,11 @@ const GROUP_UNCONFIRMED: &str =
     "ERR GROUP keeps its order by confirmations and leases; leave ASYNC and RETRY 0 away";
 const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
 const QUEUE_FULL: &str = "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later";
+const TENANT_FULL: &str =
+    "FULL Tenant has no room for new jobs (tenant-max-jobs, tenant-max-bytes of QCONF), try later";
+const TENANT_TOO_FAST: &str = "FULL Tenant adds jobs too fast (tenant-rate of QCONF), try later";
+const TOO_MANY_NODES: &str =
+    "ERR This node knows 63 other nodes, the most there can be; forget one with CLUSTER FORGET";
 const POLICIES_FULL: &str =
     "ERR There is no room for more values, which may take 4 MB in all; remove some with QCONF DEL";
 
@@ -48,6 +53,8 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         }
         Refusal::QueueTooLong => "MAXLEN Queue is already longer than the specified MAXLEN count",
         Refusal::QueueFull => QUEUE_FULL,
+        Refusal::TenantFull => TENANT_FULL,
+        Refusal::TenantTooFast => TENANT_TOO_FAST,
         Refusal::Paused => "PAUSED Queue paused in input, try later",
         Refusal::Cancelled => "CANCELLED Somebody has ended this job, stop working on it",
         Refusal::IsMoving => {
@@ -75,9 +82,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
             "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it"
         }
         Refusal::ForgetMyself => "ERR I tried hard but I can't forget myself...",
-        Refusal::TooManyNodes => {
-            "ERR This node knows 63 other nodes, the most there can be; forget one with CLUSTER FORGET"
-        }
+        Refusal::TooManyNodes => TOO_MANY_NODES,
         Refusal::TooManyHandshakes => {
             "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer"
         }

@@ -243,10 +243,13 @@ impl Engine {
     pub(in super::super) fn account_for(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         self.memory.add_job(job.heap_bytes());
-        if job.queue != QueueId::NONE {
-            self.queues.retain(job.queue);
-        }
         self.in_state[job.state as usize] += 1;
+        if self.tenants.ignore(job.queue) {
+            self.queues.retain(job.queue);
+        } else if job.queue != QueueId::NONE {
+            self.queues.retain(job.queue);
+            self.tenants_gain(index);
+        }
         if self.nodes.is_leaving() {
             self.work_by(self.now);
         }

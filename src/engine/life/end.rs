@@ -90,6 +90,9 @@ impl Engine {
 
     /// Removes a job from everything that knows it. It may be in any state.
     pub(in super::super) fn drop_record(&mut self, index: JobIndex) {
+        if self.tenants.exist() {
+            self.tenants_lose(index);
+        }
         self.log_removal(index);
         self.take_out_of_queue(index);
         self.wheel.cancel(&mut self.jobs, index);

@@ -140,6 +140,9 @@ impl Engine {
     /// The one place where a job's state changes. A lease ends when the job is active no more.
     #[inline]
     fn set_state(&mut self, index: JobIndex, state: JobState) {
+        if state == JobState::Acked && self.tenants.exist() {
+            self.tenants_lose(index);
+        }
         let job = &mut self.jobs[index];
         self.in_state[job.state as usize] -= 1;
         self.in_state[state as usize] += 1;

@@ -40,6 +40,16 @@ impl Rate {
     /// No limit.
     pub const NONE: Rate = Rate { jobs: 0, per: 1 };
     const UNITS: [(&str, u32); 3] = [("s", 1), ("m", 60), ("h", 3600)];
+
+    /// How long so many jobs take at this rate; no time without a limit.
+    pub(super) fn nanos_for(self, jobs: u64) -> u64 {
+        self.period_nanos().checked_div(self.jobs.into()).unwrap_or(0).saturating_mul(jobs)
+    }
+
+    /// The time that the rate is given for.
+    pub(super) fn period_nanos(self) -> u64 {
+        u64::from(self.per) * 1_000_000_000
+    }
 }
 
 impl Value for Rate {

@@ -35,14 +35,16 @@ macro_rules! fields {
             pub bindings: Vec<Binding>,
             /// What `QPURGE … WHERE` has ended. No field of QCONF either.
             pub purges: Vec<Purge>,
-            /// Whether jobs that are added get something by it: their trace is kept, or they are distributed.
+            /// The names of the tenants that the queue belongs to.
+            pub tenants: Vec<Box<[u8]>>,
+            /// Whether jobs that are added get something by it: their trace is kept, they are distributed, or a tenant pays.
             pub says_more: bool,
         }
 
         impl Policy {
             /// The policy of a queue that was told nothing.
             pub const DEFAULT: Policy =
-                Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), says_more: false };
+                Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
         }
 
         /// The name of a field.
@@ -191,12 +193,33 @@ fields! {
     /// It stays in memory. Bodies above 128 KiB are not kept.
     KeepBody = "keep-body", keep_body: bool = false;
 
+    /// How many jobs that are not over each node may hold of all queues together that the name stands for. 0 is any number.
+    /// More are refused with `FULL`. Only operators change the four fields of a [tenant](security.md#tenants).
+    TenantMaxJobs = "tenant-max-jobs", tenant_max_jobs: u32 = 0;
+
+    /// How many bytes the bodies of these jobs may have on each node, as in `500mb`. 0 is any number.
+    TenantMaxBytes = "tenant-max-bytes", tenant_max_bytes: ByteSize = ByteSize(0);
+
+    /// How many jobs clients may add to these queues together at each node, as in `100/s`. 0 is any number.
+    TenantRate = "tenant-rate", tenant_rate: Rate = Rate::NONE;
+
+    /// How many connections the users of these queues may have together at each node. 0 is any number.
+    TenantMaxConnections = "tenant-max-connections", tenant_max_connections: u32 = 0;
+
     /// Jobs that were created until then are over, wherever they are: a time in milliseconds since 1970.
     /// `QPURGE` sets it.
     PurgedUntil = "purged-until", purged_until: UnixMillis = UnixMillis(0);
 }
 
 impl PolicyField {
+    /// The fields that make a name a tenant.
+    pub const OF_TENANTS: [PolicyField; 4] = [
+        PolicyField::TenantMaxJobs,
+        PolicyField::TenantMaxBytes,
+        PolicyField::TenantRate,
+        PolicyField::TenantMaxConnections,
+    ];
+
     /// The field called `name`, in any case.
     pub fn named(name: &[u8]) -> Option<PolicyField> {
         PolicyField::ALL.iter().find(|field| field.name().as_bytes().eq_ignore_ascii_case(name)).copied()

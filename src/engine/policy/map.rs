@@ -128,11 +128,22 @@ impl PolicyMap {
 
     fn policy_of(&self, queue: &[u8]) -> QueuePolicy {
         let mut policy = Policy::DEFAULT;
-        for (_, entry) in self.entries_for(queue, false) {
+        for (name, entry) in self.entries_for(queue, false) {
             entry.apply(&mut policy);
+            policy.tenants.extend(entry.is_tenant().then(|| name.into()));
         }
         policy.says_more = !policy.keep.is_zero() || !policy.bindings.is_empty();
+        policy.says_more |= !policy.tenants.is_empty();
         QueuePolicy((policy != Policy::DEFAULT).then(|| Arc::new(policy)))
+    }
+
+    /// What exactly this name is told, if that makes it a tenant.
+    pub(in crate::engine) fn tenant(&self, name: &[u8]) -> Option<Policy> {
+        let (text, is_prefix) = split(name);
+        let entry = if is_prefix { self.prefixes.get(text) } else { self.queues.get(text) };
+        let mut policy = Policy::DEFAULT;
+        entry.filter(|entry| entry.is_tenant())?.apply(&mut policy);
+        Some(policy)
     }
 
     /// What all queues are told whose names begin with a beginning of this one, itself not counted.
@@ -391,6 +402,10 @@ impl Entry {
     /// The fields that were not deleted, with their values.
     fn values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.fields.iter().filter_map(|(field, register)| Some((&**field, register.value.as_deref()?)))
+    }
+
+    fn is_tenant(&self) -> bool {
+        PolicyField::OF_TENANTS.iter().any(|field| self.value(field.name().as_bytes()).is_some())
     }
 
     fn is_empty(&self) -> bool {

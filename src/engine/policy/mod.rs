@@ -20,6 +20,7 @@ use super::job::QueueId;
 use super::purge::is_of_purge;
 use super::reply::{Refusal, Reply};
 use super::request::{PauseState, QConf};
+use super::tenants::Tenants;
 use super::topics::BIND;
 use crate::bus::NodesConf;
 use crate::types::{Millis, PolicyRow, UnixMillis};
@@ -87,6 +88,7 @@ impl Engine {
             nodes.policies.iter().cloned().partition(PolicyRow::is_of_user);
         self.users = UserRows::new(users);
         self.queues.policies = PolicyMap::new(&policies);
+        policies.iter().for_each(|row| self.follow_tenant(&row.queue));
         self.storing_policies.keeps_pauses = nodes.keeps_pauses;
         self.date_jobs_after(self.queues.policies.last_purge());
         for name in self.queues.policies.paused_queues() {
@@ -117,6 +119,11 @@ impl Engine {
                 if fields.is_empty() {
                     // Else jobs that were purged could come back.
                     known.retain(|known| !is_of_purge(known));
+                    // Else the users of a tenant could lift its limits.
+                    known.retain(|known| {
+                        PolicyField::named(known)
+                            .is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
+                    });
                     // QUNBIND does that.
                     known.retain(|known| !known.starts_with(BIND));
                 } else {
@@ -165,6 +172,7 @@ impl Engine {
     fn policy_changed(&mut self, name: &[u8]) {
         self.store_policies_soon();
         self.subscriptions_have_changed();
+        self.follow_tenant(name);
         if let Some(prefix) = name.strip_suffix(b"*") {
             for slot in 0..self.queues.slots() {
                 if let Some((id, _)) = self.queues.slot(slot)
@@ -289,6 +297,7 @@ impl Engine {
             self.store_policies_soon();
         }
         self.queues.policies.clear();
+        self.tenants = Tenants::default();
         self.load_schedules();
     }
 

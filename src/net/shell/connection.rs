@@ -11,6 +11,7 @@ use crate::types::limits::is_client_name;
 /// The user of those who name none.
 const USER: &[u8] = b"default";
 const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const CROWDED: &str = "ERR max number of clients reached for this tenant (tenant-max-connections of QCONF)";
 
 /// What HELLO was asked for, once everything about it is known to be right.
 #[derive(Debug, Default)]
@@ -33,6 +34,7 @@ impl Server {
             Some(Verified::Anybody) if user.is_none() => {
                 self.refuse(slot, b"ERR Client sent AUTH, but no password is set");
             }
+            Some(verified) if self.is_tenant_crowded(slot, &verified) => self.refuse_slowly(slot, CROWDED),
             // Libraries send a user and a password whenever the application has them.
             Some(verified) => {
                 self.log_in(slot, verified);
@@ -111,6 +113,9 @@ impl Server {
             Err(_) => return self.refuse(slot, b"ERR Protocol version is not an integer or out of range"),
         };
         match self.read_handshake(slot, args) {
+            Ok(Handshake { user: Some(user), .. }) if self.is_tenant_crowded(slot, &user) => {
+                self.refuse_slowly(slot, CROWDED);
+            }
             Ok(handshake) => {
                 if let Some(verified) = handshake.user {
                     self.log_in(slot, verified);
@@ -162,6 +167,9 @@ impl Server {
     ) -> Result<(), Vec<u8>> {
         if let Some((user, password)) = credentials {
             let verified = self.users.verify(user, password, self.config.requirepass.bytes());
+            if verified.is_none() {
+                self.log_denial(slot, "auth", b"HELLO".to_vec(), user.to_vec());
+            }
             handshake.user = Some(verified.ok_or_else(|| WRONG_PASS.as_bytes().to_vec())?);
         } else if self.is_stranger(slot) {
             return Err(NOAUTH_HELLO.to_vec());
