@@ -51,6 +51,8 @@ pub mod engine;
 #[cfg(feature = "server")]
 pub mod net;
 pub mod resp;
+#[cfg(feature = "tls")]
+pub mod tunnel;
 pub mod types;
 
 /// The examples in Rust of the documents for users, which the tests compile.

@@ -253,6 +253,8 @@ pub struct BusFacts<'a> {
     pub output_bytes: u64,
     /// Links of either side on which both have proved that they know the secret of the cluster.
     pub links_sealed: u64,
+    /// Links on which the other end has shown the certificate of a node.
+    pub links_tls: u64,
     /// Totals.
     pub traffic: &'a BusTraffic,
 }
@@ -454,6 +456,7 @@ fn cluster(source: &InfoSource<'_>, page: &mut Page) {
     page.field("cluster_links_connecting", bus.links_connecting);
     page.field("cluster_links_peer", bus.links_peer);
     page.field("cluster_links_sealed", bus.links_sealed);
+    page.field("cluster_links_tls", bus.links_tls);
     page.field("cluster_links_output_bytes", bus.output_bytes);
     page.field("cluster_jobs_came", cluster.jobs_came);
     page.field("cluster_jobs_went", cluster.jobs_went);

@@ -206,6 +206,7 @@ pub(super) const SECTIONS: [Section; 10] = [
                 "cluster_links_sealed",
                 "links of either side on which both have proved that they know `cluster-secret`",
             ),
+            ("cluster_links_tls", "links of either side that use TLS (`tls-cluster`)"),
             ("cluster_links_output_bytes", "bytes that wait to be sent to other nodes"),
             (
                 "cluster_jobs_came",

@@ -11,7 +11,7 @@ use super::process::TICK_MICROS;
 use super::report::Findings;
 use super::statistics::{Cost, latencies};
 use super::target::Target;
-use super::wire::{connect, greet};
+use super::wire::greet;
 
 /// Within this time all clients must have come to block.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -24,7 +24,7 @@ pub(super) fn run(target: &mut Target, clients: u32) -> Result<Findings, Fault> 
     let resident_before = target.resident();
     let mut streams = Vec::new();
     for number in 0..clients {
-        let mut stream = connect(target.addresses[0])?;
+        let mut stream = target.addresses[0].connect()?;
         let inbox = format!("_INBOX.{}.{number}", std::process::id()).into_bytes();
         greet(&mut stream, &target.speech.greeting(&inbox))?;
         let mut bytes = Vec::new();

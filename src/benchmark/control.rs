@@ -2,29 +2,28 @@
 //! together.
 
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use redis_protocol::resp2::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
+use super::endpoint::{Endpoint, Stream};
 use super::fault::Fault;
 use super::speech::request;
-use super::wire::connect;
 
 /// Preparing 100,000 queues in one go can take a server a while, hardly this long.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A blocking connection.
 pub(super) struct Control {
-    stream: TcpStream,
+    stream: Stream,
     buffer: Vec<u8>,
 }
 
 impl Control {
-    pub(super) fn open(address: SocketAddr) -> Result<Control, Fault> {
-        let stream = connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+    pub(super) fn open(address: &Endpoint) -> Result<Control, Fault> {
+        let stream = address.connect()?;
+        stream.socket.set_read_timeout(Some(PATIENCE))?;
         Ok(Control { stream, buffer: Vec::new() })
     }
 

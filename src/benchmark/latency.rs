@@ -114,10 +114,10 @@ impl OpenLoad {
         let mut voices = Vec::new();
         for number in 0..connections {
             let adds = target.apart && number < producers;
-            let address = if adds { target.addresses[0] } else { target.consumer_address(number) };
+            let address = if adds { &target.addresses[0] } else { target.consumer_address(number) };
             let mut wire = Wire::open(address, speech, number)?;
             let interest = Interest::READABLE | Interest::WRITABLE;
-            poll.registry().register(&mut wire.stream, Token(number as usize), interest)?;
+            poll.registry().register(&mut wire.stream.socket, Token(number as usize), interest)?;
             let queue = number % producers % speech.queues.len() as u32;
             let inbox = wire.inbox.clone();
             let part = if number < producers {

@@ -1,8 +1,8 @@
 //! One connection of the closed load: the step it is in, the replies it awaits and the jobs it holds.
 
-use std::net::SocketAddr;
 use std::time::Instant;
 
+use super::endpoint::Endpoint;
 use super::fault::Fault;
 use super::peer::Step;
 use super::scan::Says;
@@ -89,7 +89,7 @@ pub(super) struct Received {
 }
 
 impl Link {
-    pub(super) fn open(address: SocketAddr, speech: &Speech, number: u32) -> Result<Link, Fault> {
+    pub(super) fn open(address: &Endpoint, speech: &Speech, number: u32) -> Result<Link, Fault> {
         Ok(Link {
             wire: Wire::open(address, speech, number)?,
             far: None,

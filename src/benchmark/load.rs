@@ -62,14 +62,14 @@ impl Load {
         let (poll, connections) = (Poll::new()?, target.connections);
         let mut links = Vec::new();
         for number in 0..connections {
-            let near = if target.apart { target.addresses[0] } else { target.consumer_address(number) };
+            let near = if target.apart { &target.addresses[0] } else { target.consumer_address(number) };
             let mut link = Link::open(near, &target.speech, number)?;
             if target.apart {
                 link.far = Some(Wire::open(target.consumer_address(number), &target.speech, number)?);
             }
             let interest = Interest::READABLE | Interest::WRITABLE;
             for wire in [Some(&mut link.wire), link.far.as_mut()].into_iter().flatten() {
-                poll.registry().register(&mut wire.stream, Token(number as usize), interest)?;
+                poll.registry().register(&mut wire.stream.socket, Token(number as usize), interest)?;
             }
             links.push(link);
         }

@@ -23,6 +23,7 @@ mod bodies;
 mod chart;
 mod compare;
 mod control;
+mod endpoint;
 mod fault;
 mod latency;
 mod link;

@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 use super::bodies::Lengths;
 use super::latency::STAMP_LEN;
 use super::peer::Peer;
+use crate::client::url::ServerUrl;
 
 const AFTER_HELP: &str = "\
 An operation is one ping, add, get or acknowledgement; a cycle of one job is three. The processor time is that of \
@@ -124,6 +125,22 @@ pub(super) struct Options {
     /// Its port
     #[arg(long, global = true, value_name = "PORT", default_value_t = 7711, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) port: u16,
+
+    /// Server as disque://[user:password@]host[:port]; disques:// encrypts
+    #[arg(long, short, global = true, value_name = "URL", conflicts_with_all = ["host", "port"])]
+    pub(super) url: Option<ServerUrl>,
+
+    /// Encrypt, and believe servers that the authorities in this file vouch for [default: those of the system]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(super) cacert: Option<PathBuf>,
+
+    /// Encrypt, and show this certificate
+    #[arg(long, global = true, value_name = "FILE", requires = "key")]
+    pub(super) cert: Option<PathBuf>,
+
+    /// The private key of that certificate
+    #[arg(long, global = true, value_name = "FILE", requires = "cert")]
+    pub(super) key: Option<PathBuf>,
 
     /// Further nodes of its cluster: connections are spread over all, processor time and memory are those of all
     #[arg(long, global = true, value_name = "HOST:PORT", value_delimiter = ',')]

@@ -2,17 +2,16 @@
 //! waiting clients counted.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use redis_protocol::resp2::types::OwnedFrame;
 use serde_json::{Value, json};
 
 use super::control::Control;
+use super::endpoint::{Endpoint, Stream};
 use super::fault::Fault;
 use super::peer::{Peer, Tongue};
 use super::speech::{CONSUMER, Speech, hello};
-use super::wire::connect;
 
 /// How many queues are prepared with one round trip.
 const CHUNK: usize = 1_000;
@@ -31,7 +30,7 @@ pub(super) enum Side {
 }
 
 impl Side {
-    pub(super) fn open(address: SocketAddr, peer: Peer) -> Result<Side, Fault> {
+    pub(super) fn open(address: &Endpoint, peer: Peer) -> Result<Side, Fault> {
         Ok(match peer.tongue() {
             Tongue::Resp => Side::Resp(Control::open(address)?),
             Tongue::Beanstalkd => Side::Beanstalkd(Lines::open(address)?),
@@ -142,13 +141,13 @@ fn of_every_queue(
 
 /// A connection whose protocol is lines.
 pub(super) struct Lines {
-    reader: BufReader<TcpStream>,
+    reader: BufReader<Stream>,
 }
 
 impl Lines {
-    fn open(address: SocketAddr) -> Result<Lines, Fault> {
-        let stream = connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+    fn open(address: &Endpoint) -> Result<Lines, Fault> {
+        let stream = address.connect()?;
+        stream.socket.set_read_timeout(Some(PATIENCE))?;
         Ok(Lines { reader: BufReader::new(stream) })
     }
 

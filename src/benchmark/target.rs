@@ -1,6 +1,5 @@
 //! The server that is measured, or the cluster: addresses, processes, queues, and what we want of it.
 
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -8,6 +7,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use super::bodies::Bodies;
 use super::control::Control;
+use super::endpoint::Endpoint;
 use super::fault::Fault;
 use super::options::{Options, Workload};
 use super::peer::Peer;
@@ -22,7 +22,7 @@ const EMPTY_ROUNDS: usize = 5;
 /// The server that is measured, ready to be loaded.
 pub(super) struct Target {
     /// At least one; questions go to the first.
-    pub(super) addresses: Vec<SocketAddr>,
+    pub(super) addresses: Vec<Endpoint>,
     /// Empty if not all of them are known.
     pub(super) processes: Vec<Process>,
     pub(super) speech: Speech,
@@ -42,14 +42,10 @@ pub(super) struct Target {
 impl Target {
     /// Finds the server and makes sure that the queues exist and are empty.
     pub(super) fn open(options: &Options, workload: Workload) -> Result<Target, Fault> {
-        let named = format!("{}:{}", options.host, options.port);
-        let mut addresses = vec![address_of((options.host.as_str(), options.port), &named)?];
-        for node in &options.nodes {
-            addresses.push(address_of(node, node)?);
-        }
+        let addresses = Endpoint::all(options)?;
         raise_descriptor_limit();
         let processes = match options.pid.as_slice() {
-            [] => addresses.iter().map(|address| Process::listening_on(*address)).collect(),
+            [] => addresses.iter().map(|server| Process::listening_on(server.address)).collect(),
             pids => Some(pids.iter().map(|pid| Process { pid: *pid }).collect()),
         };
         let bodies = Bodies::new(options.body.clone());
@@ -58,7 +54,7 @@ impl Target {
         (speech.get_batch, speech.ack_batch) = (options.get_batch, options.ack_batch);
         speech.stamped = matches!(workload, Workload::Latency { .. });
         let mut target = Target {
-            side: Side::open(addresses[0], options.peer)?,
+            side: Side::open(&addresses[0], options.peer)?,
             addresses,
             processes: processes.unwrap_or_default(),
             speech,
@@ -76,9 +72,9 @@ impl Target {
     }
 
     /// Where the consumer of this number connects to.
-    pub(super) fn consumer_address(&self, number: u32) -> SocketAddr {
+    pub(super) fn consumer_address(&self, number: u32) -> &Endpoint {
         let first = usize::from(self.apart);
-        self.addresses[first + number as usize % (self.addresses.len() - first)]
+        &self.addresses[first + number as usize % (self.addresses.len() - first)]
     }
 
     /// Removes what would be left of the queues.
@@ -95,7 +91,7 @@ impl Target {
     fn drain_nodes(&mut self) -> Result<(), Fault> {
         let mut controls: Vec<Control> = Vec::new();
         for address in &self.addresses {
-            controls.push(Control::open(*address)?);
+            controls.push(Control::open(address)?);
         }
         let mut empty_rounds = 0;
         while empty_rounds < EMPTY_ROUNDS {
@@ -141,12 +137,6 @@ fn drain(control: &mut Control, queue: &[u8]) -> Result<usize, Fault> {
         }
     }
     Ok(found)
-}
-
-fn address_of(node: impl ToSocketAddrs, named: &str) -> Result<SocketAddr, Fault> {
-    let fault = |error| Fault::Connect { address: named.to_owned(), error };
-    let mut addresses = node.to_socket_addrs().map_err(fault)?;
-    addresses.next().ok_or_else(|| fault(std::io::ErrorKind::NotFound.into()))
 }
 
 /// Thousands of connections need as many descriptors. If they are not granted, connecting will say so.

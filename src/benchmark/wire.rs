@@ -1,17 +1,13 @@
 //! One connection without blocking: its unsent requests, and the received part of a reply.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{self, SocketAddr};
-use std::time::Duration;
 
 use mio::net::TcpStream;
 
+use super::endpoint::{Endpoint, Stream};
 use super::fault::Fault;
 use super::scan::{Pick, Says, Scanned};
 use super::speech::Speech;
-
-/// A server that does not greet for so long is of another kind.
-const GREETING_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The first request of a connection, and the answer that it waits for.
 #[derive(Debug, Default)]
@@ -25,7 +21,7 @@ pub(super) struct Greeting {
 
 /// A connection.
 pub(super) struct Wire {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream<TcpStream>,
     /// What is to be sent; sent parts of it are dropped when all is sent.
     pub(super) output: Vec<u8>,
     sent: usize,
@@ -44,12 +40,12 @@ pub(super) struct Heard<'a> {
 
 impl Wire {
     /// Connects and greets. The number tells the connections of this process apart.
-    pub(super) fn open(address: SocketAddr, speech: &Speech, number: u32) -> Result<Wire, Fault> {
-        let mut stream = connect(address)?;
+    pub(super) fn open(address: &Endpoint, speech: &Speech, number: u32) -> Result<Wire, Fault> {
+        let mut stream = address.connect()?;
         let inbox = format!("_INBOX.{}.{number}", std::process::id()).into_bytes();
         greet(&mut stream, &speech.greeting(&inbox))?;
-        stream.set_nonblocking(true)?;
-        let stream = TcpStream::from_std(stream);
+        stream.socket.set_nonblocking(true)?;
+        let stream = Stream { socket: TcpStream::from_std(stream.socket), tunnel: stream.tunnel };
         Ok(Wire { stream, output: Vec::new(), sent: 0, partial: Vec::new(), inbox })
     }
 
@@ -65,7 +61,7 @@ impl Wire {
         }
         self.output.clear();
         self.sent = 0;
-        Ok(())
+        Ok(self.stream.flush()?)
     }
 
     /// Reads once and hands on the complete replies; whether there may be more to read at once. The scratch memory
@@ -80,7 +76,7 @@ impl Wire {
         if kept >= scratch.bytes.len() / 2 {
             scratch.bytes.resize(scratch.bytes.len() * 2, 0);
         }
-        let len = match self.stream.read(&mut scratch.bytes[kept..]) {
+        let len = match self.stream.fill(&mut scratch.bytes[kept..]) {
             Ok(0) => return Err(Fault::Closed),
             Ok(len) => len,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
@@ -119,17 +115,8 @@ impl Scratch {
     }
 }
 
-/// A connection without delays.
-pub(super) fn connect(address: SocketAddr) -> Result<net::TcpStream, Fault> {
-    let stream = net::TcpStream::connect(address)
-        .map_err(|error| Fault::Connect { address: address.to_string(), error })?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
 /// Says what comes first on a connection that still blocks.
-pub(super) fn greet(stream: &mut net::TcpStream, greeting: &Greeting) -> Result<(), Fault> {
-    stream.set_read_timeout(Some(GREETING_PATIENCE))?;
+pub(super) fn greet(stream: &mut Stream, greeting: &Greeting) -> Result<(), Fault> {
     if greeting.hears_first {
         read_until(stream, b"\r\n")?;
     }
@@ -141,7 +128,7 @@ pub(super) fn greet(stream: &mut net::TcpStream, greeting: &Greeting) -> Result<
 }
 
 /// Reads byte by byte, so as not to take what comes behind. Greetings are short.
-fn read_until(stream: &mut net::TcpStream, end: &[u8]) -> Result<(), Fault> {
+pub(super) fn read_until(stream: &mut Stream, end: &[u8]) -> Result<Vec<u8>, Fault> {
     const LONGEST: usize = 65_536;
     let mut heard = Vec::new();
     while !heard.ends_with(end) {
@@ -154,5 +141,5 @@ fn read_until(stream: &mut net::TcpStream, end: &[u8]) -> Result<(), Fault> {
             _ => heard.push(byte[0]),
         }
     }
-    Ok(())
+    Ok(heard)
 }

@@ -117,7 +117,7 @@ impl Trust {
         Arc::new(ring::default_provider())
     }
 
-    fn config(&self) -> io::Result<ClientConfig> {
+    pub(crate) fn config(&self) -> io::Result<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(Trust::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let builder = builder.with_root_certificates(self.roots()?);

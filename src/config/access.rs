@@ -65,6 +65,8 @@ const ORDER: [Parameter; Parameter::ALL.len()] = [
     Parameter::TlsProtocols,
     Parameter::AclFile,
     Parameter::AuditLog,
+    Parameter::TlsCluster,
+    Parameter::TlsHttp,
 ];
 
 /// What stands for the password in answers to patterns.

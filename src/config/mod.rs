@@ -52,7 +52,7 @@ pub use secret::{ClusterAuth, ClusterSecret};
 pub use seeds::{AnnouncedIp, Seed, Seeds};
 pub use system::read_source;
 pub use table::{Change, ParameterSet, Section};
-pub use tls::{TlsAuthClients, TlsProtocols};
+pub use tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 
 use std::path::{Path, PathBuf};
 

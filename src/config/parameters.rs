@@ -14,7 +14,7 @@ use super::kinds::{
 use super::secret::{ClusterAuth, ClusterSecret};
 use super::seeds::{AnnouncedIp, Seeds};
 use super::table::{Change, ParameterSet, Section, parameters};
-use super::tls::{TlsAuthClients, TlsProtocols};
+use super::tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 use crate::engine::EvictionPolicy;
 use crate::types::Millis;
 use crate::types::limits::{DEFAULT_REPLICATE_MAX, MAX_CLIENT_PORT};
@@ -84,8 +84,9 @@ parameters! {
         /// once for every connection that has not authenticated.
         RequirePass = "requirepass", requirepass: Password = Password::NONE, AtRunTime;
 
-        /// The file that holds the users and what each may do; without it they end with the process.
-        /// ACL SAVE writes it, ACL LOAD reads it again. It must exist: make an empty one to begin with.
+        /// A file with the users and what each may do, for operators who keep them outside of the cluster, too.
+        /// ACL SAVE writes it, ACL LOAD reads it again, and a start applies the lines that were edited. It must exist:
+        /// make an empty one to begin with.
         AclFile = "aclfile", aclfile: Option<PathBuf> = None, AtStart;
     }
 
@@ -108,7 +109,7 @@ parameters! {
         /// The file with the private key of the certificate, in PEM format, without a password.
         TlsKeyFile = "tls-key-file", tls_key_file: Option<PathBuf> = None, AtRunTime;
 
-        /// The file with the authorities whose certificates clients may show, in PEM format.
+        /// The file with the authorities whose certificates clients and other nodes may show, in PEM format.
         TlsCaCertFile = "tls-ca-cert-file", tls_ca_cert_file: Option<PathBuf> = None, AtRunTime;
 
         /// Whether clients must show a certificate: yes, optional or no.
@@ -117,13 +118,22 @@ parameters! {
 
         /// The versions of TLS that are spoken: TLSv1.2, TLSv1.3, or both. Older ones are not safe, and not served.
         TlsProtocols = "tls-protocols", tls_protocols: TlsProtocols = TlsProtocols::Both, AtRunTime;
+
+        /// Whether links between nodes use TLS: no, accept, connect or yes.
+        /// Both ends show tls-cert-file, and demand a certificate for servers from tls-ca-cert-file. A running cluster
+        /// takes the steps in between: accept takes links with and without TLS, and connect also opens its own with it.
+        TlsCluster = "tls-cluster", tls_cluster: TlsCluster = TlsCluster::No, AtRunTime;
+
+        /// Serve HTTPS instead of HTTP on http-port.
+        /// With tls-auth-clients yes, callers without a certificate get nothing but /health.
+        TlsHttp = "tls-http", tls_http: bool = false, AtRunTime;
     }
 
     "Metrics, health and web page" {
         /// The port of HTTP: /metrics for Prometheus, /health/live and /health/ready; 0 serves no HTTP.
         /// The names of the metrics are in docs/metrics.md, a dashboard and alerts in utils/monitoring. With
-        /// requirepass, all but /health asks for the password: HTTP basic with any user, or as bearer token. It is
-        /// not encrypted.
+        /// requirepass or users, all but /health asks for a password: by HTTP basic, or as bearer token. Only tls-http
+        /// encrypts it.
         HttpPort = "http-port", http_port: u16 = 0, AtStart;
 
         /// The addresses on which http-port is served, 1 to 16 of them, separated by blanks; "" means all.

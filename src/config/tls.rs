@@ -33,6 +33,39 @@ impl Value for TlsAuthClients {
     }
 }
 
+/// Whether links between nodes use TLS. Nodes that are one step apart understand each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TlsCluster {
+    /// None does.
+    No,
+    /// Those that others open may.
+    Accept,
+    /// Those that others open may, and those of this node do.
+    Connect,
+    /// All do.
+    Yes,
+}
+
+impl Value for TlsCluster {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        const EXPECTED: &str = "one of no, accept, connect, yes";
+        let word = one(words, EXPECTED)?;
+        let all = [TlsCluster::No, TlsCluster::Accept, TlsCluster::Connect, TlsCluster::Yes];
+        all.into_iter()
+            .find(|mode| mode.show().eq_ignore_ascii_case(word))
+            .ok_or(ValueError::Expected(EXPECTED))
+    }
+
+    fn show(&self) -> Vec<u8> {
+        match self {
+            TlsCluster::No => b"no".to_vec(),
+            TlsCluster::Accept => b"accept".to_vec(),
+            TlsCluster::Connect => b"connect".to_vec(),
+            TlsCluster::Yes => b"yes".to_vec(),
+        }
+    }
+}
+
 /// The versions of the protocol that are spoken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsProtocols {

@@ -7,6 +7,7 @@ mod allocator;
 mod aof;
 mod audit;
 mod bus;
+mod certificates;
 mod client;
 mod clients;
 mod clock;
@@ -145,6 +146,7 @@ pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
     server.seal_links(&server.config.clone()).map_err(ServeError::Secret)?;
+    server.load_certificates(&server.config.clone()).map_err(ServeError::Secret)?;
     server.open_audit_log().map_err(ServeError::Secret)?;
     server.start_users().map_err(ServeError::Secret)?;
     server.open_http();
@@ -220,7 +222,9 @@ fn assemble(
     // Before the Unix socket: one that another server listens on must not be taken away from it.
     let nodes_path = config.path_of(config.cluster_config_file.path());
     let (mut nodes_file, nodes) = NodesFile::open(&nodes_path).map_err(ServeError::Nodes)?;
-    let tls = (config.tls_port != 0).then(|| tls::server_config(&config).map(tls::Acceptor::new)).transpose();
+    let tls = (config.tls_port != 0)
+        .then(|| certificates::for_clients(&config, config.tls_auth_clients).map(tls::Acceptor::new))
+        .transpose();
     let tls = tls.map_err(ServeError::Secret)?;
     let listeners = open_listeners(&config, tls.as_ref()).map_err(ServeError::Listen)?;
     let bus_listeners = open_bus_listeners(&config).map_err(ServeError::Listen)?;

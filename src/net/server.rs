@@ -342,7 +342,7 @@ impl Server {
         if let Err(error) = self.seal_links(&self.config.clone()) {
             tracing::error!(%error, "the secret of the cluster stays as it was");
         }
-        match self.load_certificates(&self.config) {
+        match self.load_certificates(&self.config.clone()) {
             Ok(()) => {}
             Err(error) => {
                 tracing::error!(%error, "encrypted connections keep the certificates that they had")

@@ -5,9 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Rooms and what they may use of the package; see ARCHITECTURE.md, "Rooms".
-const ROOMS: [(&str, &[&str]); 15] = [
+const ROOMS: [(&str, &[&str]); 16] = [
     ("types", &["types"]),
     ("resp", &["types", "resp"]),
+    ("tunnel", &["tunnel"]),
     ("bus", &["types", "bus"]),
     ("aof", &["types", "aof"]),
     ("disk", &["types", "aof", "disk"]),
@@ -17,10 +18,16 @@ const ROOMS: [(&str, &[&str]); 15] = [
     ("acl", &["types", "engine", "command", "acl"]),
     ("config", &["types", "resp", "engine", "config"]),
     ("admin", &["types", "resp", "admin"]),
-    ("net", &["types", "resp", "bus", "aof", "disk", "engine", "command", "acl", "config", "admin", "net"]),
+    (
+        "net",
+        &[
+            "types", "resp", "bus", "aof", "disk", "engine", "command", "acl", "config", "admin", "tunnel",
+            "net",
+        ],
+    ),
     ("client", &["types", "resp", "client"]),
     ("cli", &["types", "resp", "client", "cli"]),
-    ("benchmark", &["types", "resp", "benchmark"]),
+    ("benchmark", &["types", "resp", "tunnel", "client", "benchmark"]),
 ];
 
 /// Rooms whose results depend on their arguments only, and what would make them depend on more.

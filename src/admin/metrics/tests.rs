@@ -35,6 +35,7 @@ fn answer() -> String {
             links_peer: 0,
             output_bytes: 0,
             links_sealed: 0,
+            links_tls: 0,
             traffic: &bus,
         },
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],

@@ -1,6 +1,6 @@
 //! One link to another node: its socket, the frame that is coming in, what waits to be sent.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, IoSlice, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use mio::net::TcpStream;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
+use super::wrapping::Wrapping;
 use crate::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, Session};
 use crate::config::BindAddress;
 use crate::engine::{LinkId, PeerLinkId, Via};
@@ -19,6 +20,7 @@ use crate::types::UnixMillis;
 pub(super) struct Link {
     pub(super) side: Side,
     pub(super) stream: TcpStream,
+    pub(super) wrapping: Wrapping,
     pub(super) reader: FrameReader,
     pub(super) output: FrameWriter,
     /// What seals it, if the cluster has a secret.
@@ -74,6 +76,7 @@ impl Link {
         Link {
             side,
             stream,
+            wrapping: Wrapping::Plain,
             reader: FrameReader::new(MAX_FRAME_LEN),
             output: FrameWriter::new(),
             session: None,
@@ -125,7 +128,7 @@ impl Link {
     /// Reads once into `scratch`; how many bytes, and whether another read may find more.
     pub(super) fn read(&mut self, scratch: &mut [u8]) -> io::Result<(usize, ReadEnd)> {
         loop {
-            return match self.stream.read(scratch) {
+            return match self.read_unwrapped(scratch) {
                 Ok(0) => Ok((0, ReadEnd::Eof)),
                 Ok(n) if n == scratch.len() || self.hung_up => Ok((n, ReadEnd::More)),
                 Ok(n) => Ok((n, ReadEnd::Drained)),
@@ -139,6 +142,9 @@ impl Link {
     /// Writes what the socket takes, within the turn's share; how many bytes, and whether the next turn is to go on
     /// although the socket will not ask for it.
     pub(super) fn flush(&mut self) -> io::Result<(usize, bool)> {
+        if let Wrapping::Tls(tunnel) = &mut self.wrapping {
+            tunnel.send_what_fits(&mut self.stream)?;
+        }
         let mut written = 0;
         while self.output.pending() > 0 {
             if written >= WRITE_BUDGET {
@@ -148,7 +154,12 @@ impl Link {
             if bytes.is_empty() {
                 break;
             }
-            match self.stream.write(bytes) {
+            let taken = match &mut self.wrapping {
+                Wrapping::Plain => self.stream.write(bytes),
+                Wrapping::Tls(tunnel) => tunnel.write(&mut self.stream, &[IoSlice::new(bytes)]),
+                Wrapping::Unknown(_) => break,
+            };
+            match taken {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => {
                     self.output.consume(n);

@@ -20,7 +20,9 @@ mod send;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod verifier;
 mod watch;
+mod wrapping;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -32,6 +34,7 @@ use mio::{Interest, Registry, Token};
 
 use super::log_limit::{LogLimit, Said};
 use super::server::Server;
+use super::tls::HANDSHAKE_STEPS;
 use super::tokens;
 use crate::admin::{BusFacts, BusTraffic};
 use crate::engine::{Input, LinkId, PeerLinkId};
@@ -39,9 +42,12 @@ use crate::types::{Millis, UnixMillis};
 use link::{Link, Side};
 use seal::Seal;
 use slots::Slots;
+use wrapping::Wrapping;
 
 pub(super) use seeds::Resolver;
 pub(super) use send::Carrier;
+pub(super) use verifier::NodeVerifier;
+pub(super) use wrapping::LinkTls;
 
 /// All links, and who of them has something to write or to go on with.
 #[derive(Debug)]
@@ -77,6 +83,10 @@ pub(super) struct Bus {
     pub(super) traffic: BusTraffic,
     /// What links are sealed with; `None` without a secret.
     seal: Option<Seal>,
+    /// What links are encrypted with; `None` with `tls-cluster no`.
+    tls: Option<LinkTls>,
+    /// Steps of handshakes that may still be done in this turn.
+    handshake_steps: u32,
 }
 
 /// Most links that others may have open: four for each node of the largest cluster, since a node that comes back
@@ -112,6 +122,8 @@ impl Bus {
             log: LogLimit::default(),
             traffic: BusTraffic::default(),
             seal: None,
+            tls: None,
+            handshake_steps: HANDSHAKE_STEPS,
         }
     }
 
@@ -140,6 +152,7 @@ impl Bus {
             links_peer: self.peers as u64,
             output_bytes: self.links.iter().map(|(_, link)| link.output.pending() as u64).sum(),
             links_sealed: self.links.iter().filter(|(_, link)| link.is_sealed()).count() as u64,
+            links_tls: self.links.iter().filter(|(_, link)| link.is_certified()).count() as u64,
             traffic: &self.traffic,
         }
     }
@@ -159,13 +172,15 @@ impl Bus {
     /// Begins to open a link; that it cannot be opened is told later, too.
     fn open(&mut self, id: LinkId, address: SocketAddr, source: Option<IpAddr>, open: Opening<'_>) {
         let connect_by = open.now + open.patience;
-        let mut stream = match link::connect(address, source) {
-            Ok(stream) => stream,
-            Err(error) => {
-                tracing::debug!(%address, %error, "cannot connect to a node");
-                return self.downs.push_back(id);
-            }
-        };
+        let wrapping = Wrapping::opening(self.tls.as_ref(), address.ip());
+        let (mut stream, wrapping) =
+            match link::connect(address, source).and_then(|stream| Ok((stream, wrapping?))) {
+                Ok(opened) => opened,
+                Err(error) => {
+                    tracing::debug!(%address, %error, "cannot connect to a node");
+                    return self.downs.push_back(id);
+                }
+            };
         let slot = self.links.insert(|slot| {
             let registered = open.registry.register(
                 &mut stream,
@@ -177,6 +192,7 @@ impl Bus {
             }
             let mut link =
                 Link::new(Side::Own { id, address, connect_by: Some(connect_by) }, stream, open.now);
+            link.wrapping = wrapping;
             link.session = self.seal.as_ref().map(|seal| seal.opening(&mut link.output));
             link
         });
@@ -213,12 +229,12 @@ impl Bus {
         registry: &Registry,
         now: UnixMillis,
     ) {
-        let to = stream.local_addr().and_then(|to| {
+        let prepared = stream.local_addr().and_then(|to| {
             link::prepare_accepted(&stream)?;
-            Ok(to.ip().to_canonical())
+            Ok((to.ip().to_canonical(), Wrapping::accepting(self.tls.as_ref())?))
         });
-        let to = match to {
-            Ok(to) => to,
+        let (to, wrapping) = match prepared {
+            Ok(prepared) => prepared,
             // It is gone already.
             Err(error) => return tracing::debug!(%address, %error, "a node connected in vain"),
         };
@@ -230,6 +246,7 @@ impl Bus {
             registered = registry.register(&mut stream, tokens::link(slot), interest);
             let id = PeerLinkId(serial << SLOT_BITS | u64::from(slot));
             let mut link = Link::new(Side::Peer { id, address, to }, stream, now);
+            link.wrapping = wrapping;
             link.session = self.seal.as_ref().map(Seal::accepting);
             link
         });
@@ -322,7 +339,7 @@ impl Bus {
         }
         let peers = self.links.iter().filter(|(_, link)| matches!(link.side, Side::Peer { .. }));
         let must_prove = self.seal.as_ref().is_some_and(|seal| seal.required);
-        let unproved = |link: &Link| must_prove && !link.is_sealed();
+        let unproved = |link: &Link| (must_prove && !link.is_sealed()) || link.is_shaking_hands();
         let least = peers.min_by_key(|(_, link)| (!unproved(link), link.last_input));
         let spare = least.filter(|(_, link)| unproved(link) || now.since(link.last_input) > silence);
         let Some((slot, _)) = spare else { return false };
@@ -347,7 +364,7 @@ impl Server {
             return;
         }
         let Some(link) = self.bus.links.get_mut(slot) else { return };
-        let has_output = link.output.pending() > 0;
+        let has_output = link.has_output();
         if event.is_readable() || event.is_read_closed() || event.is_error() {
             link.readable = true;
             link.hung_up |= event.is_read_closed();
@@ -415,6 +432,7 @@ impl Server {
 
     /// The links that are to be gone on with in this turn.
     pub(super) fn take_resumed_links(&mut self) -> Vec<u32> {
+        self.bus.handshake_steps = HANDSHAKE_STEPS;
         std::mem::take(&mut self.bus.resume)
     }
 }

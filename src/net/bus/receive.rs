@@ -1,5 +1,7 @@
 //! Reading what other nodes say: so much in one turn, that clients and other nodes need not wait for one.
 
+use std::io;
+
 use super::MAX_INPUT_HELD;
 use super::link::Link;
 use crate::admin::{Cut, Dropped};
@@ -67,13 +69,22 @@ impl Server {
             if bytes == 0 {
                 return Stop::Share;
             }
+            let shakes_hands = link.is_shaking_hands();
+            if shakes_hands {
+                let Some(left) = self.bus.handshake_steps.checked_sub(1) else { return Stop::Share };
+                self.bus.handshake_steps = left;
+            }
             let n = match read_once(link, scratch, self.now) {
                 Ok(n) => n,
-                Err(why) => {
-                    self.bus.lose(slot, self.poll.registry(), &why);
+                Err(error) => {
+                    self.cut_unreadable(slot, &error);
                     return Stop::Gone;
                 }
             };
+            if shakes_hands {
+                // Frames may have waited for it.
+                self.bus.mark_dirty(slot);
+            }
             bytes = bytes.saturating_sub(n);
             self.bus.traffic.count_input(n);
             reader.feed(&scratch[..n]);
@@ -160,6 +171,22 @@ impl Server {
         }
     }
 
+    /// Links end all the time. Only those that TLS has refused are worth a warning.
+    fn cut_unreadable(&mut self, slot: u32, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            self.bus.traffic.count_cut(Cut::Distrusted);
+            if let (Some(link), Some(unsaid)) =
+                (self.bus.links.get(slot), self.bus.log.due(Said::Uncertified, self.now))
+            {
+                tracing::warn!(
+                    address = %link.address(), %error, unsaid,
+                    "closing a link between nodes: TLS has failed; all nodes need tls-cluster and certificates of one authority"
+                );
+            }
+        }
+        self.bus.lose(slot, self.poll.registry(), &error.to_string());
+    }
+
     fn cut_garbage(&mut self, slot: u32, error: BusError) {
         self.bus.traffic.count_cut(Cut::Garbage);
         if let (Some(link), Some(unsaid)) =
@@ -213,11 +240,11 @@ impl Server {
 }
 
 /// Reads once; why the link ended, if it did.
-fn read_once(link: &mut Link, scratch: &mut [u8], now: UnixMillis) -> Result<usize, String> {
-    let (n, end) = link.read(scratch).map_err(|error| error.to_string())?;
+fn read_once(link: &mut Link, scratch: &mut [u8], now: UnixMillis) -> io::Result<usize> {
+    let (n, end) = link.read(scratch)?;
     link.readable = end == ReadEnd::More;
     if end == ReadEnd::Eof {
-        return Err("closed by the other end".to_owned());
+        return Err(io::Error::other("closed by the other end"));
     }
     if n > 0 {
         link.last_input = now;

@@ -5,7 +5,7 @@
 //! and speaks RESP there. So all commands, the password, limits, statistics and MONITOR are what they are everywhere.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::access::{self, WRONG_PASSWORD};
 use super::caller::Caller;
+use super::channel::Channel;
 use super::request::{Method, Request};
 use super::response::Response;
 use super::{Settings, Shared};
@@ -79,7 +80,7 @@ pub(super) struct Answer {
 /// Runs what is asked for.
 pub(super) fn answer(
     request: &Request,
-    client: (&TcpStream, SocketAddr),
+    client: (&Channel, SocketAddr),
     shared: &Shared,
     line: &mut Option<Line>,
 ) -> Option<Answer> {
@@ -219,7 +220,7 @@ impl From<io::Error> for NotRun {
 
 fn run(
     commands: &[Command],
-    client: &TcpStream,
+    client: &Channel,
     shared: &Shared,
     line: &mut Option<Line>,
     caller: &Caller,
@@ -266,12 +267,12 @@ impl Line {
     }
 
     /// Waits for the next reply for as long as the client does.
-    fn reply(&mut self, client: &TcpStream) -> Result<Reply, NotRun> {
+    fn reply(&mut self, client: &Channel) -> Result<Reply, NotRun> {
         loop {
             if let Some(reply) = self.next_reply()? {
                 return Ok(reply);
             }
-            if !self.read_more()? && is_gone(client) {
+            if !self.read_more()? && client.is_gone() {
                 return Err(NotRun::Gone);
             }
         }
@@ -300,18 +301,6 @@ impl Line {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(true),
             Err(error) => Err(error),
         }
-    }
-}
-
-/// Whether the other end of an HTTP connection has closed it.
-pub(super) fn is_gone(client: &TcpStream) -> bool {
-    let _ = client.set_read_timeout(Some(Duration::from_millis(1)));
-    match client.peek(&mut [0]) {
-        Ok(len) => len == 0,
-        Err(error) => !matches!(
-            error.kind(),
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut | io::ErrorKind::Interrupted
-        ),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use super::{MAX_CONNECTIONS, Settings, Shared};
+use super::{HttpTls, MAX_CONNECTIONS, Settings, Shared};
 use crate::admin::HttpFacts;
 use crate::engine::{AskPiece, ClientId, Input, Request};
 use crate::net::server::Server;
@@ -64,6 +64,11 @@ impl Desk {
             // Nobody waits any more if it took too long.
             let _ = waits.send(piece.clone());
         }
+    }
+
+    /// New connections use this from now on.
+    pub(in crate::net) fn encrypt_with(&self, tls: Option<HttpTls>) {
+        *self.shared.tls.write() = tls;
     }
 
     /// What it has cost so far.

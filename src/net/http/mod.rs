@@ -9,10 +9,12 @@
 //! * `commands`: all commands of the server, for programs that speak HTTP.
 //! * `request`, `response`: bytes of HTTP, within limits. `caller`: who asks. `access`: who may.
 //! * `routes`: paths and answers. `gather`: asking the event loop. `cluster`: asking all nodes. `json`: the data of the page.
+//! * `channel`: the bytes of a connection, through TLS or not.
 //! * `desk`: the side of the event loop.
 
 mod access;
 mod caller;
+mod channel;
 mod cluster;
 mod commands;
 mod desk;
@@ -40,6 +42,8 @@ use super::listener::{self, ListenError, Place};
 use crate::acl::Users;
 use crate::config::Config;
 use caller::Door;
+use channel::Channel;
+pub(super) use channel::HttpTls;
 pub(crate) use desk::Desk;
 use desk::Question;
 use request::{ReadError, Reader};
@@ -63,6 +67,8 @@ struct Shared {
     settings: RwLock<Settings>,
     /// Set once the settings hold the users. Until then nobody is served.
     configured: OnceLock<()>,
+    /// `None` serves plain HTTP.
+    tls: RwLock<Option<HttpTls>>,
     connections: AtomicUsize,
     commanding: AtomicUsize,
     /// Requests by status code.
@@ -107,6 +113,7 @@ pub(crate) fn start(config: &Config, waker: &Arc<Waker>) -> Result<Option<Desk>,
         waker: Arc::clone(waker),
         settings: RwLock::new(Settings::of(config, &Users::default())),
         configured: OnceLock::new(),
+        tls: RwLock::default(),
         connections: AtomicUsize::new(0),
         commanding: AtomicUsize::new(0),
         requests: Mutex::default(),
@@ -143,9 +150,12 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
 
 /// Serves a connection on a thread of its own, unless there are too many.
 fn admit(stream: TcpStream, peer: SocketAddr, shared: &Arc<Shared>) {
+    let tls = shared.tls.read().clone();
     let Some(mut place) = Occupied::take(shared) else {
-        // There is nobody to wait until it is read; it fits into the socket's buffer.
-        if stream.set_nonblocking(true).is_ok() {
+        // There is nobody to wait until it is read; it fits into the socket's buffer. Nobody could wait for a handshake.
+        if tls.is_none()
+            && let Ok(stream) = stream.set_nonblocking(true).and_then(|()| Channel::new(stream, None))
+        {
             let response = Response::unavailable("too many HTTP connections\n");
             let _ = response.write(&stream, response::Connection::Close, response::WithBody::Yes);
             shared.count(&response);
@@ -155,7 +165,9 @@ fn admit(stream: TcpStream, peer: SocketAddr, shared: &Arc<Shared>) {
     let serving = thread::Builder::new().name("http".to_owned()).stack_size(STACK);
     let started = serving.spawn(move || {
         tracing::debug!(%peer, "HTTP connection");
-        serve(&stream, peer, &mut place);
+        if let Ok(stream) = Channel::new(stream, tls.as_ref()) {
+            serve(&stream, peer, &mut place);
+        }
     });
     if let Err(error) = started {
         tracing::warn!(%error, "cannot start a thread for an HTTP connection");
@@ -163,12 +175,15 @@ fn admit(stream: TcpStream, peer: SocketAddr, shared: &Arc<Shared>) {
 }
 
 /// One request after the other, until either side has enough.
-fn serve(stream: &TcpStream, peer: SocketAddr, place: &mut Occupied) {
+fn serve(stream: &Channel, peer: SocketAddr, place: &mut Occupied) {
     let shared = &Arc::clone(&place.shared);
     let mut reader = Reader::new(stream);
     let mut line = None;
+    let is_safe = || shared.tls.read().as_ref().is_none_or(|tls| stream.satisfies(tls));
     loop {
-        let request = match reader.next(|head| commands::max_body(head, peer, &shared.settings())) {
+        let request = match reader
+            .next(|head| commands::max_body(head, peer, &shared.settings()).filter(|_| is_safe()))
+        {
             Ok(request) => request,
             Err(ReadError::Gone) => return,
             Err(ReadError::Refused(response)) => {
@@ -177,7 +192,12 @@ fn serve(stream: &TcpStream, peer: SocketAddr, place: &mut Occupied) {
                 return;
             }
         };
-        let (response, jobs) = if shared.settings.read().commands && commands::is_meant(&request) {
+        let (response, jobs) = if !is_safe() && !routes::is_health_check(&request) {
+            (
+                Response::text(403, "this needs TLS, and a certificate if tls-auth-clients says so\n"),
+                Vec::new(),
+            )
+        } else if shared.settings.read().commands && commands::is_meant(&request) {
             if !place.begins_commanding() {
                 let response = Response::unavailable("too many HTTP connections run commands\n");
                 shared.count(&response);
@@ -191,7 +211,7 @@ fn serve(stream: &TcpStream, peer: SocketAddr, place: &mut Occupied) {
         };
         shared.count(&response);
         let connection = request.connection();
-        let gone = !jobs.is_empty() && commands::is_gone(stream);
+        let gone = !jobs.is_empty() && stream.is_gone();
         if gone || response.write(stream, connection, request.with_body()).is_err() {
             return commands::not_reached(jobs, shared);
         }

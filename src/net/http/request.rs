@@ -1,11 +1,11 @@
 //! Requests: as many bytes as are allowed, in the time that is allowed, parsed by `httparse`.
 
-use std::io::{self, Read as _};
-use std::net::TcpStream;
+use std::io;
 use std::time::{Duration, Instant};
 
 use percent_encoding::percent_decode_str;
 
+use super::channel::Channel;
 use super::response::{Connection, Response, WithBody};
 
 /// Most bytes of the head of a request, and most header fields in it.
@@ -53,13 +53,13 @@ impl From<io::Error> for ReadError {
 
 /// Reads the requests of one connection.
 pub(super) struct Reader<'a> {
-    stream: &'a TcpStream,
+    stream: &'a Channel,
     /// What was read and belongs to no request yet.
     buffer: Vec<u8>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(stream: &'a TcpStream) -> Reader<'a> {
+    pub(super) fn new(stream: &'a Channel) -> Reader<'a> {
         Reader { stream, buffer: Vec::new() }
     }
 
@@ -86,13 +86,8 @@ impl<'a> Reader<'a> {
     }
 
     fn read_more(&mut self, until: Instant) -> Result<(), ReadError> {
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(ReadError::Gone);
-        }
-        self.stream.set_read_timeout(Some(left))?;
         let mut piece = [0; 4096];
-        match self.stream.read(&mut piece) {
+        match self.stream.read(&mut piece, until) {
             Ok(0) => Err(ReadError::Gone),
             Ok(n) => {
                 self.buffer.extend_from_slice(&piece[..n]);

@@ -1,9 +1,10 @@
 //! Responses: a status, a body, and header fields that tell browsers to be careful.
 
 use std::borrow::Cow;
-use std::io::{self, Write as _};
-use std::net::TcpStream;
+use std::io;
 use std::time::{Duration, Instant};
+
+use super::channel::Channel;
 
 /// How long a response may take to be read.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -71,7 +72,7 @@ impl Response {
 
     pub(super) fn write(
         &self,
-        stream: &TcpStream,
+        stream: &Channel,
         connection: Connection,
         with_body: WithBody,
     ) -> io::Result<()> {
@@ -79,7 +80,7 @@ impl Response {
         if with_body == WithBody::Yes {
             bytes.extend_from_slice(&self.body);
         }
-        write_until(stream, &bytes, Instant::now() + PATIENCE)
+        stream.write_all(&bytes, Instant::now() + PATIENCE)
     }
 
     fn head(&self, connection: Connection) -> String {
@@ -103,24 +104,6 @@ impl Response {
     }
 }
 
-/// Writes all bytes in the time that is allowed, however often the other end reads a little.
-fn write_until(mut stream: &TcpStream, mut bytes: &[u8], until: Instant) -> io::Result<()> {
-    while !bytes.is_empty() {
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-        stream.set_write_timeout(Some(left))?;
-        match stream.write(bytes) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => bytes = &bytes[written..],
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
 fn reason(code: u16) -> &'static str {
     match code {
         200 => "OK",
@@ -140,7 +123,7 @@ fn reason(code: u16) -> &'static str {
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
-    use std::net::{Ipv4Addr, TcpListener};
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
     use super::*;
 
@@ -154,11 +137,12 @@ mod tests {
     #[test]
     fn a_response_is_over_when_its_time_is_however_willing_the_reader() {
         let (near, mut far) = pair();
+        let near = Channel::new(near, None).expect("it is connected");
         let reading = std::thread::spawn(move || far.read_to_end(&mut Vec::new()));
-        let outcome = write_until(&near, b"hello", Instant::now());
+        let outcome = near.write_all(b"hello", Instant::now());
         assert_eq!(outcome.expect_err("its time is over").kind(), io::ErrorKind::TimedOut);
         let bytes = vec![b'x'; 4 << 20];
-        write_until(&near, &bytes, Instant::now() + PATIENCE).expect("the other end reads");
+        near.write_all(&bytes, Instant::now() + PATIENCE).expect("the other end reads");
         drop(near);
         assert_eq!(reading.join().expect("it reads").expect("it can read"), bytes.len());
     }

@@ -43,6 +43,11 @@ pub(super) fn answer(request: &Request, peer: SocketAddr, shared: &Shared) -> Re
     route(request, peer, shared).unwrap_or_else(|refusal| refusal)
 }
 
+/// Whether everybody may ask this.
+pub(super) fn is_health_check(request: &Request) -> bool {
+    matches!(request.path.as_str(), "/health/live" | "/health/ready")
+}
+
 fn route(request: &Request, peer: SocketAddr, shared: &Shared) -> Result<Response, Response> {
     match request.path.as_str() {
         "/health/live" => return only(Method::Get, request).and_then(|()| live(shared)),

@@ -10,12 +10,13 @@ use crate::net::durable;
 use crate::net::guard::client_budget;
 use crate::net::process::{self, os_text};
 use crate::net::server::Server;
-use crate::net::tls;
 use crate::resp::Value;
 use crate::types::Args;
 
 /// Parameters that only mean something together: a key without its certificate is none.
-const TLS: [Parameter; 5] = [
+const TLS: [Parameter; 7] = [
+    Parameter::TlsCluster,
+    Parameter::TlsHttp,
     Parameter::TlsCertFile,
     Parameter::TlsKeyFile,
     Parameter::TlsCaCertFile,
@@ -72,14 +73,6 @@ impl Server {
             self.seal_links(&changed).map_err(|reason| SetError::SecretFile { reason })?;
         }
         pairs.iter().try_for_each(|[name, value]| self.config_set_one(name, value))
-    }
-
-    /// New encrypted connections use the files that this configuration names.
-    pub(in crate::net) fn load_certificates(&self, config: &Config) -> Result<(), String> {
-        if let Some(acceptor) = &self.tls {
-            acceptor.replace(tls::server_config(config)?);
-        }
-        Ok(())
     }
 
     fn config_set_one(&mut self, name: &[u8], value: &[u8]) -> Result<(), SetError> {

@@ -1,0 +1,120 @@
+//! How to reach a server: its address, TLS or not, and as which user.
+
+use std::io::{self, IoSlice, Read, Write};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
+
+use super::fault::Fault;
+use super::options::Options;
+use super::wire::read_until;
+use crate::client::session::{Credentials, Trust};
+use crate::resp::encode_request;
+use crate::tunnel::Tunnel;
+
+/// A server that does not shake hands or greet for so long is of another kind.
+const GREETING_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A server to connect to.
+pub(super) struct Endpoint {
+    pub(super) address: SocketAddr,
+    /// What its certificate must name.
+    host: String,
+    tls: Option<Arc<ClientConfig>>,
+    credentials: Option<Credentials>,
+}
+
+/// A connection, through TLS or not.
+pub(super) struct Stream<S = TcpStream> {
+    pub(super) socket: S,
+    pub(super) tunnel: Option<Box<Tunnel>>,
+}
+
+impl Endpoint {
+    /// The server that the options name, then the further nodes, which are reached in the same way.
+    pub(super) fn all(options: &Options) -> Result<Vec<Endpoint>, Fault> {
+        let url = options.url.as_ref();
+        let trust = Trust {
+            authorities: options.cacert.clone(),
+            identity: options.cert.clone().zip(options.key.clone()),
+        };
+        let encrypts = url.is_some_and(|url| url.is_encrypted) || trust != Trust::default();
+        let tls = encrypts.then(|| trust.config().map(Arc::new)).transpose()?;
+        let first =
+            url.map_or_else(|| format!("{}:{}", options.host, options.port), |url| url.address.to_string());
+        let endpoint = |named: &String| {
+            let fault = |error| Fault::Connect { address: named.clone(), error };
+            let address = named.to_socket_addrs().map_err(fault)?.next();
+            let host = named.rsplit_once(':').map_or(named.as_str(), |(host, _)| host);
+            Ok(Endpoint {
+                address: address.ok_or_else(|| fault(io::ErrorKind::NotFound.into()))?,
+                host: host.trim_matches(['[', ']']).to_owned(),
+                tls: tls.clone(),
+                credentials: url.and_then(|url| url.credentials.clone()),
+            })
+        };
+        std::iter::once(&first).chain(&options.nodes).map(endpoint).collect()
+    }
+
+    /// A blocking connection without delays, logged in.
+    pub(super) fn connect(&self) -> Result<Stream, Fault> {
+        let mut stream =
+            self.open().map_err(|error| Fault::Connect { address: self.address.to_string(), error })?;
+        if let Some(Credentials { user, password }) = &self.credentials {
+            let words: Vec<&[u8]> =
+                [Some(&b"AUTH"[..]), user.as_deref(), Some(password)].into_iter().flatten().collect();
+            stream.write_all(&encode_request(&words))?;
+            if let [b'-', why @ ..] = read_until(&mut stream, b"\r\n")?.trim_ascii_end() {
+                return Err(Fault::Refused(String::from_utf8_lossy(why).into_owned()));
+            }
+        }
+        Ok(stream)
+    }
+
+    fn open(&self) -> io::Result<Stream> {
+        let mut socket = TcpStream::connect(self.address)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(GREETING_PATIENCE))?;
+        let Some(config) = &self.tls else { return Ok(Stream { socket, tunnel: None }) };
+        let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
+        let mut tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
+        tls.complete_io(&mut socket)?;
+        Ok(Stream { socket, tunnel: Some(Box::new(Tunnel::new(tls))) })
+    }
+}
+
+impl Stream<mio::net::TcpStream> {
+    /// Reads what is there: a short read means that it was all.
+    pub(super) fn fill(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tunnel {
+            Some(tunnel) => tunnel.fill(&mut self.socket, buf),
+            None => self.socket.read(buf),
+        }
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tunnel {
+            Some(tunnel) => tunnel.read(&mut self.socket, buf),
+            None => self.socket.read(buf),
+        }
+    }
+}
+
+impl<S: Write> Write for Stream<S> {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        match &mut self.tunnel {
+            Some(tunnel) => tunnel.write(&mut self.socket, &[IoSlice::new(buf)]),
+            None => self.socket.write(buf),
+        }
+    }
+
+    /// Hands on as much of what TLS holds as the socket takes.
+    fn flush(&mut self) -> io::Result<()> {
+        self.tunnel.as_mut().map_or(Ok(()), |tunnel| tunnel.send_what_fits(&mut self.socket))
+    }
+}
