@@ -10,6 +10,7 @@
 //! | 14     | 2    | number of gossip entries                                          |
 //! | 16     | 40   | node ID of the sender                                             |
 //! | 56     | 46   | announced address: text, filled up with at least one zero, else 0 |
+//! | 96     | 6    | within those zeros: [`ClusterMark`](super::ClusterMark), else 0   |
 //! | 102    | 4    | marker of nodes that know more than RC1, else 0                   |
 //! | 106    | 4    | what they know: [`Features`]                                      |
 //! | 110    | 24   | the seal of [`Session`](super::Session), else 0                   |
@@ -41,7 +42,7 @@ pub(super) const SIGNATURE: [u8; 4] = *b"DbuZ";
 /// The one version there is.
 const VERSION: u16 = 1;
 /// What stands in front of the features. RC1 has four zeros there.
-const MARKER: [u8; 4] = *b"DqF1";
+pub(super) const MARKER: [u8; 4] = *b"DqF1";
 
 /// What a frame says about its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

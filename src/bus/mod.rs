@@ -20,6 +20,7 @@
 
 mod batch;
 mod checksum;
+mod cluster_mark;
 mod contest;
 mod decode;
 mod encode;
@@ -37,6 +38,7 @@ mod tests;
 mod words;
 mod writer;
 
+pub use cluster_mark::ClusterMark;
 pub use contest::compare_for_job;
 pub use decode::{Messages, decode};
 pub use error::{BatchFault, BusError};

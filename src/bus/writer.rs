@@ -2,6 +2,7 @@
 
 use super::batch;
 use super::checksum;
+use super::cluster_mark::ClusterMark;
 use super::encode::{Reader, encode, encode_your_jobs};
 use super::frame::MAX_FRAME_LEN;
 use super::header::{Envelope, Features, HEADER_LEN, Header, set_len};
@@ -54,6 +55,7 @@ pub struct FrameWriter {
     batch: Option<Batch>,
     peer: Option<Features>,
     frames: u64,
+    mark: Option<ClusterMark>,
     /// What is done to frames before they leave; nothing without a secret.
     protection: Option<Box<Protection>>,
 }
@@ -70,6 +72,11 @@ impl FrameWriter {
     /// A writer for a new link, whose peer has announced nothing yet.
     pub fn new() -> FrameWriter {
         FrameWriter::default()
+    }
+
+    /// Sets the mark that PING, PONG and MEET bear from now on.
+    pub fn set_mark(&mut self, mark: Option<ClusterMark>) {
+        self.mark = mark;
     }
 
     /// Sets what the peer announced on this link. What was pushed before stays as it is.
@@ -217,6 +224,9 @@ impl FrameWriter {
         let reader = if self.peer.is_some() { Reader::Capable } else { Reader::Anyone };
         let encoded = encode(header, message, reader, now, &mut self.buffer);
         if encoded {
+            if let Some(mark) = self.mark {
+                mark.put(&mut self.buffer[start..]);
+            }
             self.frames += 1;
             self.seal(header, start);
         }

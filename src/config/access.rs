@@ -67,6 +67,9 @@ const ORDER: [Parameter; Parameter::ALL.len()] = [
     Parameter::AuditLog,
     Parameter::TlsCluster,
     Parameter::TlsHttp,
+    Parameter::ClusterName,
+    Parameter::RequirePassFile,
+    Parameter::CoreDumps,
 ];
 
 /// What stands for the password in answers to patterns.

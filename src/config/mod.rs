@@ -48,7 +48,7 @@ pub use load::{Loaded, ReadSource, RenamedCommand, StartAction, load};
 pub use manual::manual;
 pub use parameters::{Config, Parameter};
 pub use sample::sample;
-pub use secret::{ClusterAuth, ClusterSecret};
+pub use secret::{ClusterAuth, ClusterName, ClusterSecret};
 pub use seeds::{AnnouncedIp, Seed, Seeds};
 pub use system::read_source;
 pub use table::{Change, ParameterSet, Section};

@@ -11,7 +11,7 @@ use super::kinds::{
     Directory, FileMode, FileName, FilePath, Fsync, Hertz, KeepAlive, LogFormat, LogLevel, OutputLimit,
     Password, SlowerThan,
 };
-use super::secret::{ClusterAuth, ClusterSecret};
+use super::secret::{ClusterAuth, ClusterName, ClusterSecret};
 use super::seeds::{AnnouncedIp, Seeds};
 use super::table::{Change, ParameterSet, Section, parameters};
 use super::tls::{TlsAuthClients, TlsCluster, TlsProtocols};
@@ -83,6 +83,10 @@ parameters! {
         /// stored in clear text: it protects against mistakes more than against listeners. A change holds at
         /// once for every connection that has not authenticated.
         RequirePass = "requirepass", requirepass: Password = Password::NONE, AtRunTime;
+
+        /// A file that holds the password instead of requirepass, so that no other file and no list of processes has it.
+        /// It is read at the start and on SIGHUP. The environment variable DISQUE_REQUIREPASS sets the password, too.
+        RequirePassFile = "requirepass-file", requirepass_file: Option<PathBuf> = None, AtStart;
 
         /// A file with the users and what each may do, for operators who keep them outside of the cluster, too.
         /// ACL SAVE writes it, ACL LOAD reads it again, and a start applies the lines that were edited. It must exist:
@@ -176,6 +180,10 @@ parameters! {
         /// A file to write the process ID to; the empty string writes none.
         /// Only needed by tools that find the process by it. Systemd does not.
         PidFile = "pidfile", pidfile: Option<PathBuf> = None, AtStart;
+
+        /// Let the system write the memory of the process to a file if it crashes.
+        /// Such a file holds passwords, keys and jobs. The log tells where the server crashed without it.
+        CoreDumps = "core-dumps", core_dumps: bool = false, AtStart;
 
         /// Must be no: the server stays in the foreground.
         /// To run it in the background use systemd, or: setsid disque-server disque.conf &
@@ -282,6 +290,10 @@ parameters! {
         /// Example: cluster-seeds disque-0.example.com:7711 disque-1.example.com:7711 10.0.0.5:7711
         ClusterSeeds = "cluster-seeds", cluster_seeds: Seeds = Seeds::default(), AtStart;
 
+        /// The name of the cluster: nodes with different names refuse each other, so a wrong CLUSTER MEET merges nothing.
+        /// A node without a name is heard by all and hears all. The name is no secret, and keeps no attacker out.
+        ClusterName = "cluster-name", cluster_name: ClusterName = ClusterName::default(), AtRunTime;
+
         /// A secret that all nodes of the cluster share: nobody else can join, read along or speak for a node.
         /// Make one with: openssl rand -hex 32. Without it, whoever reaches the port for nodes can read and delete
         /// all jobs, whatever requirepass says. "OLD,NEW" takes both and uses the first, so that a running cluster
@@ -289,7 +301,8 @@ parameters! {
         ClusterSecret = "cluster-secret", cluster_secret: ClusterSecret = ClusterSecret::default(), AtRunTime;
 
         /// A file that holds the cluster's secret instead of cluster-secret, so that no other file has it.
-        /// It is read at the start, on SIGHUP, and when this parameter is set.
+        /// It is read at the start, on SIGHUP, and when this parameter is set. The environment variable
+        /// DISQUE_CLUSTER_SECRET sets the secret, too.
         ClusterSecretFile = "cluster-secret-file", cluster_secret_file: Option<PathBuf> = None, AtRunTime;
 
         /// What nodes that do not know the secret may do: off, optional or required.

@@ -1,4 +1,4 @@
-//! The secret of a cluster, and what nodes without it may do.
+//! The name and the secret of a cluster, and what nodes without the secret may do.
 
 use std::fmt;
 
@@ -54,6 +54,31 @@ impl Value for ClusterSecret {
             return Err(EXPECTED);
         }
         Ok(ClusterSecret(word.to_vec()))
+    }
+
+    fn show(&self) -> Vec<u8> {
+        self.0.clone()
+    }
+
+    fn write(&self) -> Option<Vec<u8>> {
+        (!self.0.is_empty()).then(|| quote(&self.0))
+    }
+}
+
+/// What tells a cluster from others; empty if nothing does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterName(Vec<u8>);
+
+impl ClusterName {
+    /// Its text.
+    pub fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Value for ClusterName {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        one(words, "one word").map(|word| ClusterName(word.to_vec()))
     }
 
     fn show(&self) -> Vec<u8> {

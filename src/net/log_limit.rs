@@ -16,6 +16,7 @@ pub(crate) enum Said {
     WrongPassword,
     ClientMemory,
     Denied,
+    OtherCluster,
     Uncertified,
     Distrusted,
 }

@@ -26,6 +26,7 @@ mod operator;
 mod parting;
 mod process;
 mod rights;
+mod secrets;
 mod serve;
 mod server;
 mod shell;
@@ -142,6 +143,7 @@ pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
             warning => tracing::warn!("{warning}"),
         }
     }
+    secrets::take(&mut config).map_err(ServeError::Secret)?;
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;

@@ -330,26 +330,6 @@ impl Server {
         }
     }
 
-    /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
-    fn read_files_again(&mut self) {
-        match self.operator.log.reopen() {
-            Ok(()) => tracing::info!("log file opened again"),
-            Err(error) => tracing::error!(%error, "cannot open the log file again"),
-        }
-        if let Err(error) = self.open_audit_log() {
-            tracing::error!(%error, "the audit log cannot be opened again");
-        }
-        if let Err(error) = self.seal_links(&self.config.clone()) {
-            tracing::error!(%error, "the secret of the cluster stays as it was");
-        }
-        match self.load_certificates(&self.config.clone()) {
-            Ok(()) => {}
-            Err(error) => {
-                tracing::error!(%error, "encrypted connections keep the certificates that they had")
-            }
-        }
-    }
-
     fn accept(&mut self, offset: usize) {
         for _ in 0..ACCEPTS_PER_EVENT {
             match self.listeners[offset].accept(&self.operator.unix_path) {

@@ -37,6 +37,7 @@ use super::server::Server;
 use super::tls::HANDSHAKE_STEPS;
 use super::tokens;
 use crate::admin::{BusFacts, BusTraffic};
+use crate::bus::ClusterMark;
 use crate::engine::{Input, LinkId, PeerLinkId};
 use crate::types::{Millis, UnixMillis};
 use link::{Link, Side};
@@ -83,6 +84,8 @@ pub(super) struct Bus {
     pub(super) traffic: BusTraffic,
     /// What links are sealed with; `None` without a secret.
     seal: Option<Seal>,
+    /// What stands for `cluster-name`, if there is one.
+    mark: Option<ClusterMark>,
     /// What links are encrypted with; `None` with `tls-cluster no`.
     tls: Option<LinkTls>,
     /// Steps of handshakes that may still be done in this turn.
@@ -122,6 +125,7 @@ impl Bus {
             log: LogLimit::default(),
             traffic: BusTraffic::default(),
             seal: None,
+            mark: None,
             tls: None,
             handshake_steps: HANDSHAKE_STEPS,
         }
@@ -193,6 +197,7 @@ impl Bus {
             let mut link =
                 Link::new(Side::Own { id, address, connect_by: Some(connect_by) }, stream, open.now);
             link.wrapping = wrapping;
+            link.output.set_mark(self.mark);
             link.session = self.seal.as_ref().map(|seal| seal.opening(&mut link.output));
             link
         });
@@ -247,6 +252,7 @@ impl Bus {
             let id = PeerLinkId(serial << SLOT_BITS | u64::from(slot));
             let mut link = Link::new(Side::Peer { id, address, to }, stream, now);
             link.wrapping = wrapping;
+            link.output.set_mark(self.mark);
             link.session = self.seal.as_ref().map(Seal::accepting);
             link
         });

@@ -126,6 +126,10 @@ impl Server {
                 }
             }
         }
+        if self.bus.mark.is_some_and(|mark| mark.differs_in(frame)) {
+            self.cut_other_cluster(slot);
+            return 0;
+        }
         let (header, messages) = match decode(frame, self.now) {
             Ok(frame) => frame,
             Err(error) => {
@@ -213,6 +217,16 @@ impl Server {
             );
         }
         self.bus.lose(slot, self.poll.registry(), "not proved to be of this cluster");
+    }
+
+    fn cut_other_cluster(&mut self, slot: u32) {
+        self.bus.traffic.count_cut(Cut::Distrusted);
+        if let (Some(link), Some(unsaid)) =
+            (self.bus.links.get(slot), self.bus.log.due(Said::OtherCluster, self.now))
+        {
+            tracing::warn!(address = %link.address(), unsaid, "closing a link between nodes: the other has another cluster-name");
+        }
+        self.bus.lose(slot, self.poll.registry(), "of another cluster");
     }
 
     fn drop_frame(&mut self, slot: u32, error: BusError) {

@@ -9,7 +9,7 @@ use rand::rngs::SysRng;
 
 use super::Bus;
 use super::link::Link;
-use crate::bus::{Admitted, BusError, ClusterSecrets, FrameWriter, LinkNonce, Session};
+use crate::bus::{Admitted, BusError, ClusterMark, ClusterSecrets, FrameWriter, LinkNonce, Session};
 use crate::config::{ClusterAuth, ClusterSecret, Config, ValueError};
 use crate::engine::{Control, Input};
 use crate::net::server::Server;
@@ -104,9 +104,11 @@ impl Bus {
 }
 
 impl Server {
-    /// Seals links as this configuration wants it; what is wrong with the file that holds the secret, if something is.
+    /// Marks and seals links as this configuration wants it; what is wrong with the file that holds the secret, if something is.
     pub(in crate::net) fn seal_links(&mut self, config: &Config) -> Result<(), String> {
         let secret = secret_of(config)?;
+        self.bus.mark = ClusterMark::of(config.cluster_name.bytes());
+        self.bus.links.values_mut().for_each(|link| link.output.set_mark(self.bus.mark));
         self.bus.seal_with(secret, config.cluster_auth, self.poll.registry());
         self.step(Input::Control(Control::BusClosed(self.bus.is_closed())), u32::MAX);
         Ok(())

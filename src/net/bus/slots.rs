@@ -41,6 +41,10 @@ impl<T> Slots<T> {
         self.items.iter().enumerate().filter_map(|(slot, item)| Some((slot as u32, item.as_ref()?)))
     }
 
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.items.iter_mut().flatten()
+    }
+
     /// The turn is over: free numbers may be given again.
     pub(super) fn recycle(&mut self) {
         self.free.append(&mut self.left);

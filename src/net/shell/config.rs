@@ -23,7 +23,8 @@ const TLS: [Parameter; 7] = [
     Parameter::TlsAuthClients,
     Parameter::TlsProtocols,
 ];
-const SEAL: [Parameter; 3] = [Parameter::ClusterSecret, Parameter::ClusterSecretFile, Parameter::ClusterAuth];
+const SEAL: [Parameter; 4] =
+    [Parameter::ClusterName, Parameter::ClusterSecret, Parameter::ClusterSecretFile, Parameter::ClusterAuth];
 
 impl Server {
     pub(super) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
