@@ -112,7 +112,7 @@ impl Shared {
 }
 
 impl Trust {
-    #[expect(deprecated, reason = "ring builds everywhere, as the server's does: see net/tls.rs")]
+    #[expect(deprecated, reason = "ring builds everywhere, as the server's does: see net/certificates.rs")]
     fn provider() -> Arc<CryptoProvider> {
         Arc::new(ring::default_provider())
     }

@@ -221,6 +221,11 @@ mod tests {
             ("tls-protocols", "TLSv1.2 TLSv1.3"),
             ("aclfile", ""),
             ("audit-log", ""),
+            ("tls-cluster", "no"),
+            ("tls-http", "no"),
+            ("cluster-name", ""),
+            ("requirepass-file", ""),
+            ("core-dumps", "no"),
         ]);
         assert_eq!(get(&Config::default(), "*"), expected);
         for parameter in Parameter::ALL {
@@ -244,7 +249,7 @@ mod tests {
         assert_eq!(get(&config, "RequirePass"), owned(&[("requirepass", "sekret")]));
         assert_eq!(get(&config, "require*")[0].1.as_bytes(), PASSWORD_HIDDEN);
         assert_eq!(set(&mut config, "requirepass", ""), Ok(Parameter::RequirePass));
-        assert_eq!(get(&config, "require*"), owned(&[("requirepass", "")]));
+        assert_eq!(get(&config, "require*"), owned(&[("requirepass", ""), ("requirepass-file", "")]));
         assert!(set(&mut config, "requirepass", &"x".repeat(513)).is_err());
     }
 

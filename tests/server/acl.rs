@@ -1,10 +1,11 @@
 //! Users and their rights, tried at a real server by every way there is.
 
-use disque::command::{Arity, COMMANDS};
+use disque::command::{COMMANDS, Group};
 use disque::resp::Value;
 
+use crate::hardened::Hardened;
 use crate::support::{Connection, Scratch, Server, free_port};
-use crate::tools::{launch, run_to_end, text, words};
+use crate::tools::{info_number, launch, run_to_end, text, wait_blocked, words};
 
 /// A server with a user that may do everything with the queues `mine.*`, and a job that is not theirs.
 fn start() -> (Server, Connection, Connection, String) {
@@ -16,80 +17,150 @@ fn start() -> (Server, Connection, Connection, String) {
     (server, operator, tenant, job)
 }
 
-fn log_in(server: &Server, user: &str) -> Connection {
+pub fn log_in(server: &Server, user: &str) -> Connection {
     let mut connection = server.connect();
     assert_eq!(connection.run(&format!("AUTH {user} secret")), Value::ok());
     connection
 }
 
-fn is_denied(reply: &Value) -> bool {
+pub fn is_denied(reply: &Value) -> bool {
     matches!(reply, Value::Error(text) if text.starts_with(b"NOPERM "))
+}
+
+/// All of a reply as text.
+pub fn all_text(reply: &Value) -> String {
+    match reply {
+        Value::Array(parts) => parts.iter().map(all_text).collect::<Vec<_>>().join(" "),
+        Value::Status(_) | Value::Error(_) | Value::Bulk(_) => text(reply),
+        other => format!("{other:?}"),
+    }
 }
 
 #[test]
 fn a_user_without_commands_can_run_none() {
-    let (server, mut operator, ..) = start();
-    assert_eq!(operator.run("ACL SETUSER nobody on >secret ~*"), Value::ok());
-    for spec in COMMANDS.iter().filter(|spec| !spec.is_allowed_without_auth()) {
-        let (Arity::Exactly(count) | Arity::AtLeast(count)) = spec.arity else { continue };
-        let mut request = vec![spec.name; 1];
-        request.resize(usize::from(count), "x");
-        let mut nobody = log_in(&server, "nobody");
-        nobody.send(&request);
-        let reply = nobody.reply();
-        assert!(is_denied(&reply), "{request:?}: {reply:?}");
+    let node = Hardened::start(&[]);
+    assert_eq!(node.operator().run("ACL SETUSER nobody on >secret ~*"), Value::ok());
+    let (mut nobody, mut stranger) = (node.log_in("nobody", "secret"), node.connect());
+    // That configuration has no DEBUG.
+    for spec in COMMANDS.iter().filter(|spec| !spec.is_allowed_without_auth() && spec.name != "debug") {
+        let count = (1..10).find(|count| spec.takes(*count)).expect("it takes some number of words");
+        let request = spec.name.to_owned() + &" x".repeat(count - 1);
+        assert!(is_denied(&nobody.run(&request)), "{request}");
+        assert!(text(&stranger.run(&request)).starts_with("NOAUTH"), "{request}");
+    }
+}
+
+/// The ways to a queue, or to a job in it.
+const WAYS: &[&str] = &[
+    "ADDJOB $queue x 0",
+    "ADDJOB $queue x 0 DEDUP k",
+    "ADDJOBS $queue 0 BODIES x y",
+    "QLEN $queue",
+    "QLEN $queue GLOBAL",
+    "QPEEK $queue 1",
+    "QSTAT $queue",
+    "QSTAT $queue GLOBAL",
+    "PAUSE $queue state",
+    "PAUSE $queue none",
+    "QCONF GET $queue",
+    "QCONF SET $queue retry 1m",
+    "QCONF DEL $queue",
+    "JSCAN QUEUE $queue",
+    "SHOW $job",
+    "SHOW KEY $queue k",
+    "CANCEL KEY $queue k",
+    "ENQUEUE $job",
+    "ENQUEUE IN $queue STATE delayed",
+    "DEQUEUE $job",
+    "GETJOB NOHANG FROM $queue",
+    "GETJOB NOHANG FROM PATTERN $queue*",
+    "WORKING $job",
+    "NACK $job",
+    "MOVE $queue mine.b",
+    "MOVE mine.c $queue",
+    "QBIND $queue mine.b",
+    "QBINDINGS $queue",
+    "QUNBIND $queue mine.b",
+    "QBIND mine.topic $queue",
+    "QUNBIND mine.topic $queue",
+    "QREAD $queue",
+    "REPLAY $queue STATE",
+    "REPLAY mine.b INTO $queue",
+    "ACKJOB $job THEN ADDJOB mine.b x 0",
+    "ACKJOB $job",
+    "FASTACK $job",
+    "DELJOB $job",
+    "CANCEL $job",
+    "CANCEL IN $queue STATE delayed",
+    "QPURGE $queue",
+    "WAITJOB TIMEOUT 1 $job",
+];
+
+#[test]
+fn every_command_about_jobs_or_queues_is_among_the_ways() {
+    // The first needs all queues, the second shows a user its own, and clients cannot run the third.
+    let apart = ["cron", "qscan", "loadjob"];
+    for spec in COMMANDS.iter().filter(|spec| matches!(spec.group, Group::Jobs | Group::Queues)) {
+        let is_tried = WAYS.iter().any(|way| way.starts_with(&(spec.name.to_uppercase() + " ")));
+        assert!(is_tried || apart.contains(&spec.name), "no test tries {} on a queue of others", spec.name);
     }
 }
 
 #[test]
+fn scans_and_traces_show_a_user_only_its_own() {
+    let (_server, mut operator, mut tenant, _) = start();
+    let own = text(&tenant.run("ADDJOB mine.a x 0"));
+    assert_eq!(all_text(&tenant.run("QSCAN BUSYLOOP")), "0 mine.a");
+    assert_eq!(all_text(&tenant.run("JSCAN BUSYLOOP")), format!("0 {own}"));
+    let all = all_text(&tenant.run("JSCAN BUSYLOOP REPLY all"));
+    assert!(all.contains("mine.a") && !all.contains("theirs"), "{all}");
+    let over = text(&operator.run("ADDJOB theirs x 0"));
+    operator.run(&format!("ACKJOB {over} RESULT hidden"));
+    tenant.run(&format!("ACKJOB {own} RESULT shown"));
+    assert_eq!(all_text(&tenant.run("JSCAN BUSYLOOP STATE done")), format!("0 {own}"));
+    for command in ["SHOW", "WAITJOB"] {
+        assert!(is_denied(&tenant.run(&format!("{command} {over}"))), "{command}");
+        assert!(all_text(&tenant.run(&format!("{command} {own}"))).contains("shown"), "{command}");
+    }
+}
+
+#[test]
+fn who_loses_a_right_waits_and_watches_no_longer() {
+    let (server, mut operator, mut worker, _) = start();
+    operator.run("ACL SETUSER watcher on >secret ~* +@all");
+    let mut watcher = log_in(&server, "watcher");
+    assert_eq!(watcher.run("MONITOR"), Value::ok());
+    worker.send(&["GETJOB", "FROM", "mine.a"]);
+    wait_blocked(&mut operator, 1);
+    operator.run("ACL SETUSER tenant ~more");
+    assert_eq!(info_number(&mut operator, "blocked_clients"), 1, "a right more ends nothing");
+    operator.run("ACL SETUSER tenant resetkeys");
+    operator.run("ACL SETUSER watcher -monitor");
+    operator.run("ADDJOB mine.a hidden 0");
+    assert_eq!(worker.rest(), b"");
+    assert!(!String::from_utf8_lossy(&watcher.rest()).contains("hidden"));
+}
+
+#[test]
 fn a_tenant_reaches_its_own_queues_by_every_way_and_no_other_by_any() {
-    let (server, mut operator, mut tenant, job) = start();
+    let node = Hardened::start(&[]);
+    let mut operator = node.operator();
+    assert_eq!(operator.run("ACL SETUSER tenant on >secret ~mine.* +@all"), Value::ok());
+    let job = text(&operator.run("ADDJOB theirs hidden 0 RETRY 600"));
+    let mut tenant = node.log_in("tenant", "secret");
     let added = text(&tenant.run("ADDJOB mine.a x 0 RETRY 600"));
-    let ways = [
-        "ADDJOB QUEUE x 0",
-        "ADDJOB QUEUE x 0 DEDUP k",
-        "QLEN QUEUE",
-        "QPEEK QUEUE 1",
-        "QSTAT QUEUE",
-        "PAUSE QUEUE state",
-        "PAUSE QUEUE none",
-        "QCONF GET QUEUE",
-        "QCONF SET QUEUE retry 1m",
-        "QCONF DEL QUEUE",
-        "JSCAN QUEUE QUEUE",
-        "SHOW JOB",
-        "SHOW KEY QUEUE k",
-        "CANCEL KEY QUEUE k",
-        "ENQUEUE JOB",
-        "DEQUEUE JOB",
-        "GETJOB NOHANG FROM QUEUE",
-        "WORKING JOB",
-        "NACK JOB",
-        "MOVE QUEUE mine.b",
-        "MOVE mine.b QUEUE",
-        "ACKJOB JOB",
-        "FASTACK JOB",
-        "DELJOB JOB",
-        "CANCEL JOB",
-        "QPURGE QUEUE",
-        "WAITJOB TIMEOUT 1 JOB",
-    ];
-    for way in ways {
-        let theirs =
-            way.replace(" QUEUE", " theirs").replace("JSCAN theirs", "JSCAN QUEUE").replace("JOB", &job);
-        let theirs = theirs.replace(&format!("ADD{job}"), "ADDJOB").replace(&format!("GET{job}"), "GETJOB");
-        let theirs = theirs.replace(&format!("ACK{job}"), "ACKJOB").replace(&format!("DEL{job}"), "DELJOB");
-        let theirs = theirs.replace(&format!("WAIT{job}"), "WAITJOB");
-        let reply = tenant.run(&theirs);
-        assert!(is_denied(&reply), "{theirs}: {reply:?}");
-        let mine = theirs.replace("theirs", "mine.a").replace(&job, &added);
-        let reply = tenant.run(&mine);
-        assert!(!is_denied(&reply), "{mine}: {reply:?}");
+    for way in WAYS {
+        let reply = tenant.run(&way.replace("$queue", "theirs").replace("$job", &job));
+        assert!(is_denied(&reply), "{way}: {}", all_text(&reply));
+        let reply = tenant.run(&way.replace("$queue", "mine.a").replace("$job", &added));
+        assert!(!is_denied(&reply), "{way}: {}", all_text(&reply));
     }
     // What would tell names of other queues, or change the server.
     for command in [
-        "QSCAN",
-        "JSCAN",
+        "QSCAN GLOBAL",
+        "JSCAN WHERE a=1",
+        "CRON LIST",
+        "QBINDINGS",
         "QCONF LIST",
         "QPURGE *",
         "QPURGE m*",
@@ -102,7 +173,7 @@ fn a_tenant_reaches_its_own_queues_by_every_way_and_no_other_by_any() {
         "CLIENT KILL 1.1.1.1:1",
         "ACL LIST",
         "ACL SETUSER tenant ~*",
-        "DEBUG FLUSHALL",
+        "SHUTDOWN",
         "CLUSTER NODES",
         "GETJOB NOHANG FROM mine.a theirs",
     ] {
@@ -117,7 +188,6 @@ fn a_tenant_reaches_its_own_queues_by_every_way_and_no_other_by_any() {
     assert!(is_denied(&replies[0]) && matches!(replies[1], Value::Int(_)), "{replies:?}");
     assert_eq!(operator.run("QLEN theirs"), Value::Int(1), "nothing has happened to the job");
     assert!(matches!(operator.run("ACL LOG"), Value::Array(entries) if !entries.is_empty()));
-    drop(server);
 }
 
 #[test]

@@ -12,27 +12,27 @@ use crate::support::{PATIENCE, Server, free_port};
 use crate::tools::{alone, text, wait_until};
 
 /// What came back.
-struct Answer {
-    code: u16,
+pub struct Answer {
+    pub code: u16,
     head: String,
-    body: String,
+    pub body: String,
 }
 
 impl Answer {
-    fn json(&self) -> serde_json::Value {
+    pub fn json(&self) -> serde_json::Value {
         assert_eq!(self.code, 200, "{}", self.body);
         serde_json::from_str(&self.body).expect("the answer is JSON")
     }
 }
 
 /// A server with an HTTP port.
-struct Http {
-    server: Server,
+pub struct Http {
+    pub server: Server,
     port: u16,
 }
 
 impl Http {
-    fn start(args: &[&str]) -> Http {
+    pub fn start(args: &[&str]) -> Http {
         let port = free_port();
         let number = port.to_string();
         let server = Server::start(&[&["--http-port", &number], args].concat());
@@ -46,7 +46,7 @@ impl Http {
     }
 
     /// Sends these bytes and reads until the server closes.
-    fn exchange(&self, bytes: &[u8]) -> Answer {
+    pub fn exchange(&self, bytes: &[u8]) -> Answer {
         let mut stream = self.stream();
         stream.write_all(bytes).expect("the server reads");
         let mut all = Vec::new();
@@ -54,7 +54,7 @@ impl Http {
         answer(&all)
     }
 
-    fn get_with(&self, path: &str, fields: &str) -> Answer {
+    pub fn get_with(&self, path: &str, fields: &str) -> Answer {
         let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{fields}\r\n");
         self.exchange(request.as_bytes())
     }
@@ -63,7 +63,7 @@ impl Http {
         self.get_with(path, "")
     }
 
-    fn post(&self, path: &str, fields: &str, body: &str) -> Answer {
+    pub fn post(&self, path: &str, fields: &str, body: &str) -> Answer {
         let length = body.len();
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Length: {length}\r\n\

@@ -11,10 +11,13 @@ mod support;
 mod tools;
 
 mod acl;
+mod acl_cluster;
+mod acl_http;
 mod aof;
 mod aof_files;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod aof_kill;
+mod attacks;
 mod benchmark;
 mod bulky;
 mod bus;
@@ -30,6 +33,7 @@ mod crowd;
 mod emails;
 mod groups;
 mod guard;
+mod hardened;
 mod harm;
 mod http;
 mod lifetime;
@@ -43,5 +47,6 @@ mod protocol;
 mod rolling;
 mod secret;
 mod startup;
+mod tenants;
 mod tls;
 mod unique;

@@ -183,3 +183,28 @@ fn a_running_cluster_gets_a_secret_and_changes_it_without_an_error() {
         member
     });
 }
+
+/// As the manual describes it: each step on all nodes before the next.
+#[test]
+fn a_running_cluster_gets_a_name_a_secret_and_tls_without_an_error() {
+    let _turn = alone();
+    let steps = [
+        "CONFIG SET cluster-name shop cluster-auth optional cluster-secret 0123456789abcdef tls-cluster accept \
+         tls-cert-file server.crt tls-key-file server.key tls-ca-cert-file authority.crt",
+        "CONFIG SET cluster-auth required tls-cluster connect",
+        "CONFIG SET tls-cluster yes",
+    ];
+    change_under_load(steps.len(), |round, member| {
+        for name in ["server.crt", "server.key", "authority.crt"] {
+            std::fs::copy(crate::tls::file(name), member.dir.path().join(name)).expect("it can be copied");
+        }
+        let mut connection = member.server.connect();
+        assert_eq!(connection.run(steps[round]), Value::ok());
+        if round == 2 {
+            for field in ["cluster_links_tls", "cluster_links_sealed"] {
+                wait_until(field, || info_number(&mut connection, field) == 4);
+            }
+        }
+        member
+    });
+}

@@ -1,9 +1,13 @@
 //! The secret of a cluster between real servers: who is let in, who is not, and where the secret shows.
 
+use std::process::{Command, Stdio};
+
 use disque::resp::Value;
 
 use crate::support::{Connection, Scratch, Server, free_port};
-use crate::tools::{info_number, launch, run_to_end, signal, text, wait_until, words};
+use crate::tools::{
+    PROGRAM, answers, finish, info_number, launch, run_to_end, signal, text, wait_until, words,
+};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "fedcba9876543210fedcba9876543210";
@@ -70,7 +74,7 @@ fn a_secret_shows_nowhere_and_short_ones_are_refused() {
     assert_eq!(client.run(&format!("CONFIG SET cluster-secret {OTHER}")), Value::ok());
     assert!(matches!(client.run("CONFIG SET cluster-secret short"), Value::Error(_)));
     for command in ["CONFIG GET *", "CONFIG GET cluster-secret", "SLOWLOG GET 100", "INFO", "CLIENT LIST"] {
-        let reply = format!("{:?}", client.run(command));
+        let reply = crate::acl::all_text(&client.run(command));
         assert!(!reply.contains(SECRET) && !reply.contains(OTHER), "{command}: {reply}");
     }
     assert!(!log(&dir).contains(SECRET) && !log(&dir).contains(OTHER));
@@ -115,4 +119,67 @@ fn a_file_with_another_secret_is_read_on_a_signal_and_a_bad_one_changes_nothing(
     signal(&nodes[1], "HUP");
     sealed(2);
     assert!(text(&clients[0].run("CLUSTER NODES")).contains(" connected"));
+}
+
+#[test]
+fn a_wrong_meet_merges_no_clusters_with_different_names() {
+    let dirs: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
+    let named = |number: usize, name: &str| {
+        node(&dirs[number], &format!("--cluster-node-timeout 15000 --cluster-name={name}"))
+    };
+    let nodes = [named(0, "shop"), named(1, "staging"), named(2, "")];
+    let [mut shop, mut staging, _] = nodes.each_ref().map(Server::connect);
+    meet(&mut shop, &nodes[1]);
+    wait_until("it is refused", || log(&dirs[1]).contains("the other has another cluster-name"));
+    assert_eq!((members(&mut shop), members(&mut staging)), (1, 1));
+    meet(&mut shop, &nodes[2]);
+    wait_until("a node without a name joins", || members(&mut shop) == 2);
+}
+
+#[test]
+fn the_password_comes_from_a_file_and_an_empty_one_opens_nothing() {
+    let dir = Scratch::new();
+    let write = |text: &str| std::fs::write(dir.path().join("password"), text).expect("it can be written");
+    write("first\n");
+    let server = node(&dir, "--requirepass-file password");
+    write("\n");
+    signal(&server, "HUP");
+    wait_until("it is refused", || log(&dir).contains("the password stays as it was"));
+    assert!(text(&server.connect().run("PING")).starts_with("NOAUTH"));
+    assert_eq!(server.connect().run("AUTH first"), Value::ok());
+    write("second");
+    signal(&server, "HUP");
+    wait_until("the new one holds", || server.connect().run("AUTH second") == Value::ok());
+}
+
+#[test]
+fn secrets_come_from_the_environment_and_an_empty_one_stops_the_start() {
+    let command = |dir: &Scratch, port: u16, password: &str| {
+        let mut command = Command::new(PROGRAM);
+        command
+            .args(words(&format!("--bind 127.0.0.1 --port {port}")))
+            .current_dir(dir.path())
+            .stdout(Stdio::null());
+        command.env("DISQUE_REQUIREPASS", password).env("DISQUE_CLUSTER_SECRET", SECRET);
+        command
+    };
+    let (dir, port) = (Scratch::new(), free_port());
+    let refused = finish(command(&dir, port, ""), b"");
+    assert!(refused.stderr.contains("DISQUE_REQUIREPASS must hold a password"), "{refused:?}");
+    let port = free_port();
+    let server = Server { port, child: command(&dir, port, "sesame").spawn().expect("it was built"), dir };
+    wait_until("it answers", || answers(server.child.id(), port));
+    let mut client = server.connect();
+    assert_eq!(client.run("AUTH sesame"), Value::ok());
+    assert_eq!(crate::acl::all_text(&client.run("CONFIG GET cluster-secret")), "cluster-secret (set)");
+}
+
+#[test]
+fn a_core_dump_holds_no_memory_unless_that_is_asked_for() {
+    let filter = |pid: u32| std::fs::read_to_string(format!("/proc/{pid}/coredump_filter")).ok();
+    // Not every kernel has such a filter.
+    let inherited = filter(std::process::id());
+    let (default, asked) = (Server::start(&[]), Server::start(&["--core-dumps", "yes"]));
+    assert_eq!(filter(default.child.id()), inherited.as_ref().map(|_| "00000000\n".to_owned()));
+    assert_eq!(filter(asked.child.id()), inherited);
 }

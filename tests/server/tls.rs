@@ -14,7 +14,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, Support
 use crate::support::{PATIENCE, Server, free_port, request};
 use crate::tools::{info_number, run_to_end, signal, wait_until};
 
-fn file(name: &str) -> String {
+pub fn file(name: &str) -> String {
     format!("{}/tests/tls/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -26,11 +26,11 @@ fn start(more: &[&str]) -> (Server, u16) {
     (Server::start(&[&args, more].concat()), port)
 }
 
-type Encrypted = StreamOwned<ClientConnection, TcpStream>;
+pub type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 
 /// Connects, showing a certificate or none. What goes wrong is told by the first use.
-#[expect(deprecated, reason = "the cryptography is that of the server: see net/tls.rs")]
-fn connect_as(
+#[expect(deprecated, reason = "the cryptography is that of the server: see net/certificates.rs")]
+pub fn connect_as(
     port: u16,
     certificate: Option<&str>,
     versions: &[&'static SupportedProtocolVersion],
@@ -52,6 +52,7 @@ fn connect_as(
     let name = ServerName::try_from("localhost").expect("it is a name");
     let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("the server accepts connections");
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+    socket.set_nodelay(true).expect("an option can be set");
     StreamOwned::new(ClientConnection::new(Arc::new(config), name).expect("the settings are right"), socket)
 }
 
@@ -82,7 +83,7 @@ fn replies(connection: &mut Encrypted, count: usize) -> std::io::Result<Vec<Repl
     Ok(replies)
 }
 
-fn is_served(connection: &mut Encrypted) -> bool {
+pub fn is_served(connection: &mut Encrypted) -> bool {
     matches!(ask(connection, &[b"PING"]), Ok(Reply::Status(text)) if text == b"PONG")
 }
 
@@ -239,70 +240,27 @@ fn the_client_for_rust_and_the_command_line_speak_tls() {
     drop(server);
 }
 
-/// The first block of this language on the manual's page about security, with other places.
-fn example(language: &str, dir: &str, port: u16) -> String {
-    let page = std::fs::read_to_string(format!("{}/docs/manual/security.md", env!("CARGO_MANIFEST_DIR")));
-    let page = page.expect("the manual has the page");
-    let (_, block) = page.split_once(&format!("```{language}\n")).expect("the page has the example");
-    let (block, _) = block.split_once("```").expect("the block ends");
-    let here =
-        block.replace("/etc/disque", dir).replace("/var/lib/disque", dir).replace("/var/log/disque", dir);
-    here.replace("tls-port 7711", &format!("tls-port {port}\nbind 127.0.0.1"))
-}
-
 #[test]
-fn the_configuration_of_the_manual_that_trusts_nobody_does_not() {
-    let (scratch, port) = (crate::support::Scratch::new(), free_port());
-    let dir = scratch.path().to_str().expect("the path is text").to_owned();
-    let write =
-        |name: &str, text: &str| std::fs::write(scratch.path().join(name), text).expect("it can be written");
-    for name in ["server.crt", "server.key", "authority.crt"] {
-        std::fs::copy(file(name), scratch.path().join(name)).expect("it can be copied");
-    }
-    write("cluster-secret", "0123456789abcdef0123456789abcdef\n");
-    write("users.acl", &example("acl", &dir, port));
-    write("disque.conf", &example("conf", &dir, port));
-    let child = Command::new(crate::tools::PROGRAM)
-        .arg(scratch.path().join("disque.conf"))
-        .stdout(Stdio::null())
-        .spawn()
-        .expect("the server program was built");
-    let _server = Server { port, child, dir: scratch };
-    wait_until("it listens", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
-    for stranger in [None, Some("intruder")] {
-        assert!(!is_served(&mut connect_as(port, stranger, rustls::ALL_VERSIONS)), "{stranger:?}");
-    }
-    let mut client = connect_as(port, Some("client"), rustls::ALL_VERSIONS);
-    let mut says = |words: &str| {
-        let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
-        String::from_utf8_lossy(&match ask(&mut client, &words).expect("it is answered") {
-            Reply::Error(text) | Reply::Status(text) | Reply::Text(text) => text,
-            other => format!("{other:?}").into_bytes(),
-        })
-        .into_owned()
+fn the_benchmark_speaks_tls_and_logs_in() {
+    let (server, port) = start(&["--tls-ca-cert-file", &file("authority.crt")]);
+    let mut operator = server.connect();
+    assert_eq!(operator.run("ACL SETUSER bench on >secret ~* +@all"), Value::ok());
+    let run = |password: &str, authority: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_disque-benchmark"));
+        command.args(["cycle", "--count", "256", "--connections", "2", "--window", "64", "--body", "100000"]);
+        command.args([
+            "--url",
+            &format!("disques://bench:{password}@localhost:{port}"),
+            "--cacert",
+            &file(authority),
+        ]);
+        command.args(["--cert", &file("client.crt"), "--key", &file("client.key")]);
+        crate::tools::finish(command, b"")
     };
-    assert!(says("ADDJOB shop.orders x 0").starts_with("NOAUTH"));
-    assert!(says("AUTH shop wrong").starts_with("WRONGPASS"));
-    assert_eq!(says("AUTH shop CHANGE-ME-2"), "OK");
-    assert!(says("ADDJOB shop.orders x 0").starts_with("D-"));
-    assert!(
-        says("ADDJOB other x 0").starts_with("NOPERM")
-            && says("GETJOB FROM shop.orders").starts_with("NOPERM")
-    );
-    assert_eq!(says("AUTH operator CHANGE-ME-1"), "OK");
-    assert!(says("DEBUG FLUSHALL").starts_with("ERR unknown command"));
-    assert_eq!(says("QLEN shop.orders"), "Integer(1)");
-    // A node without the secret is not answered.
-    let mut node = TcpStream::connect((Ipv4Addr::LOCALHOST, port + 10_000)).expect("it listens for nodes");
-    node.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
-    let mut greeting = disque::bus::FrameWriter::new();
-    let sender = disque::types::NodeId::from_bytes([7; 20]);
-    let header =
-        disque::bus::Header { sender, ip: None, port, bus_port: None, leaving: false, features: None };
-    let ping = disque::bus::Message::Ping { gossip: Vec::new() };
-    assert!(greeting.push(&header, &ping, disque::types::UnixMillis(0)));
-    node.write_all(greeting.bytes()).expect("it is read");
-    assert_eq!(node.read(&mut [0; 1]).unwrap_or(0), 0, "the link is closed without a word");
+    let done = run("secret", "authority.crt");
+    assert_eq!(done.code, Some(0), "{done:?}");
+    assert!(run("wrong", "authority.crt").stderr.contains("WRONGPASS"));
+    assert!(run("secret", "stranger.crt").stderr.contains("UnknownIssuer"));
 }
 
 #[test]

@@ -354,8 +354,6 @@ fn refusals_have_the_published_texts() {
         (Refusal::QueueTooLong, "MAXLEN Queue is already longer than the specified MAXLEN count"),
         (
             Refusal::QueueFull,
-            Refusal::TenantFull,
-            Refusal::TenantTooFast,
             "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later",
         ),
         (Refusal::Paused, "PAUSED Queue paused in input, try later"),

@@ -42,7 +42,7 @@ fn value(parameter: Parameter) -> BoxedStrategy<String> {
         P::MaxMemoryPolicy => prop_oneof!["acks", "noeviction"].boxed(),
         P::LogFormat => prop_oneof!["plain", "JSON"].boxed(),
         P::HttpPort => number(0..65_536),
-        P::HttpPage | P::HttpCommands | P::ProtectedMode => yes_no(),
+        P::HttpPage | P::TlsHttp | P::CoreDumps | P::HttpCommands | P::ProtectedMode => yes_no(),
         P::HttpMetricsQueues => number(0..100_001),
         P::DefaultReplicateMin => number(1..4),
         P::LogLevel => prop_oneof!["debug", "verbose", "notice", "WARNING"].boxed(),
@@ -64,14 +64,17 @@ fn value(parameter: Parameter) -> BoxedStrategy<String> {
             .prop_map(|text| String::from_utf8(words::quote(text.as_bytes())).expect("was UTF-8"))
             .boxed(),
         P::ClusterAuth => prop_oneof!["off", "Optional", "required"].boxed(),
-        P::RequirePass => quoted("(?s).{0,40}"),
+        P::TlsCluster => prop_oneof!["no", "Accept", "connect", "yes"].boxed(),
+        P::RequirePass | P::ClusterName => quoted("(?s).{0,40}"),
         P::TlsPort => number(0..55536),
         P::TlsAuthClients => prop_oneof!["yes", "NO", "optional"].boxed(),
         P::TlsProtocols => {
             let lines = vec!["TLSv1.2", "tlsv1.3", "TLSv1.2 TLSv1.3", "\"TLSv1.3 TLSv1.2\""];
             prop::sample::select(lines).prop_map(String::from).boxed()
         }
-        P::AclFile | P::AuditLog | P::TlsCertFile | P::TlsKeyFile | P::TlsCaCertFile => quoted("[^\0]{0,20}"),
+        P::AclFile | P::RequirePassFile | P::AuditLog | P::TlsCertFile | P::TlsKeyFile | P::TlsCaCertFile => {
+            quoted("[^\0]{0,20}")
+        }
         P::UnixSocket | P::LogFile | P::PidFile | P::ClusterSecretFile => quoted("[^\0]{0,20}"),
         P::Dir | P::ClusterConfigFile => quoted("[^\0]{1,20}"),
         P::AppendFileName => quoted("[^\0/.]{1,20}"),

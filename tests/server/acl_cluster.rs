@@ -1,0 +1,138 @@
+//! Users in a cluster of real servers: who hears of them, what outlives a restart, and jobs that lie on other nodes.
+
+use std::os::unix::fs::MetadataExt as _;
+
+use disque::resp::Value;
+
+use crate::acl::{all_text, is_denied, log_in};
+use crate::support::{Scratch, Server};
+use crate::tools::{info_number, launch, text, wait_until, words};
+
+const CLOSED: &str = "--cluster-secret 0123456789abcdef";
+
+fn node(dir: &Scratch, more: &str) -> Server {
+    launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 {more}")))
+}
+
+fn join(one: &Server, other: &Server) {
+    ok(one, &format!("CLUSTER MEET 127.0.0.1 {}", other.port));
+    for mut client in [one.connect(), other.connect()] {
+        wait_until("they are a cluster", || info_number(&mut client, "cluster_size") == 2);
+    }
+}
+
+fn ok(server: &Server, command: &str) {
+    assert_eq!(server.connect().run(command), Value::ok(), "{command}");
+}
+
+fn users(server: &Server) -> String {
+    all_text(&server.connect().run("ACL USERS"))
+}
+
+fn wait_for_users(server: &Server, names: &str) {
+    let mut client = server.connect();
+    wait_until(names, || all_text(&client.run("ACL USERS")) == names);
+}
+
+/// Waits until `to` has heard all that `from` has told it so far.
+fn wait_until_heard(from: &Server, to: &Server, mark: &str) {
+    ok(from, &format!("QCONF SET {mark} retry 1m"));
+    let mut client = to.connect();
+    wait_until("the other has heard it", || all_text(&client.run("QCONF LIST")).contains(mark));
+}
+
+fn write_users(dir: &Scratch, names: &[&str]) {
+    let lines: Vec<String> = names.iter().map(|name| format!("user {name} on >secret ~q +@all")).collect();
+    std::fs::write(dir.path().join("users.acl"), lines.join("\n")).expect("it can be written");
+}
+
+#[test]
+fn users_reach_all_nodes_and_outlive_a_restart_as_hashes() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [first, second] = dirs.each_ref().map(|dir| node(dir, CLOSED));
+    ok(&first, "ACL SETUSER ann on >secret ~q +@all");
+    join(&first, &second);
+    ok(&second, "ACL SETUSER bob on >secret ~q +@all");
+    wait_for_users(&first, "ann bob default");
+    wait_for_users(&second, "ann bob default");
+    let mut bob = log_in(&second, "bob");
+    assert_eq!(first.connect().run("ACL DELUSER bob"), Value::Int(1));
+    wait_for_users(&second, "ann default");
+    bob.send(&["PING"]);
+    assert_eq!(bob.rest(), b"");
+    drop(first);
+    assert_eq!(second.connect().run("QCONF LIST"), Value::Array(Vec::new()));
+    assert_eq!(second.connect().run("QCONF DEL ann"), Value::Int(0));
+    ok(&second, "DEBUG FLUSHALL");
+    ok(&second, "CLUSTER RESET");
+    drop(second);
+    let table = dirs[1].path().join("nodes.conf");
+    assert_eq!(std::fs::metadata(&table).expect("it is there").mode() & 0o777, 0o600);
+    assert!(!std::fs::read_to_string(&table).expect("it is there").contains("secret"));
+    let second = node(&dirs[1], CLOSED);
+    assert_eq!(users(&second), "ann default");
+    assert!(is_denied(&log_in(&second, "ann").run("QLEN other")));
+}
+
+#[test]
+fn a_node_that_strangers_can_join_neither_tells_nor_takes_users() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let (closed, open) =
+        (node(&dirs[0], CLOSED), node(&dirs[1], &format!("{CLOSED} --cluster-auth optional")));
+    join(&closed, &open);
+    ok(&closed, "ACL SETUSER ann on");
+    ok(&open, "ACL SETUSER bob on");
+    wait_until_heard(&closed, &open, "there");
+    wait_until_heard(&open, &closed, "back");
+    assert_eq!([users(&closed), users(&open)], ["ann default", "bob default"]);
+    ok(&open, "CONFIG SET cluster-auth required");
+    wait_for_users(&closed, "ann bob default");
+    wait_for_users(&open, "ann bob default");
+}
+
+#[test]
+fn a_start_applies_what_was_edited_in_the_file_and_an_old_file_brings_nobody_back() {
+    let (dir, new_dir) = (Scratch::new(), Scratch::new());
+    let args = format!("{CLOSED} --aclfile users.acl");
+    write_users(&dir, &["fired", "erased"]);
+    let server = node(&dir, &args);
+    assert_eq!(server.connect().run("ACL DELUSER fired"), Value::Int(1));
+    ok(&server, "ACL SETUSER hired on");
+    drop(server);
+    write_users(&dir, &["fired", "written"]);
+    let server = node(&dir, &args);
+    assert_eq!(users(&server), "default hired written");
+    write_users(&new_dir, &["fired", "erased", "new"]);
+    let new = node(&new_dir, &args);
+    join(&new, &server);
+    wait_for_users(&new, "default hired new written");
+    wait_for_users(&server, "default hired new written");
+    ok(&server, "ACL LOAD");
+    wait_for_users(&new, "default fired written");
+}
+
+#[test]
+fn the_id_of_a_job_of_others_is_worth_nothing_at_a_node_without_a_copy() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [holder, other] = dirs.each_ref().map(|dir| node(dir, CLOSED));
+    join(&holder, &other);
+    ok(&holder, "ACL SETUSER tenant on >secret ~mine.* +@all");
+    wait_for_users(&other, "default tenant");
+    let (mut operator, mut tenant) = (holder.connect(), log_in(&other, "tenant"));
+    let [job, own] = ["theirs", "mine.a"]
+        .map(|queue| text(&operator.run(&format!("ADDJOB {queue} x 0 REPLICATE 1 KEEP 1h"))));
+    for command in ["ACKJOB", "FASTACK", "CANCEL", "DELJOB", "NACK"] {
+        assert_eq!(tenant.run(&format!("{command} {job}")), Value::Int(0), "{command}");
+    }
+    assert!(text(&tenant.run(&format!("ACKJOB {job} THEN ADDJOB mine.b x 0"))).starts_with("NOJOB"));
+    wait_until_heard(&other, &holder, "mark");
+    assert_eq!(operator.run(&format!("ACKJOB {job} RESULT hidden")), Value::Int(1), "it was still there");
+    assert_eq!(operator.run(&format!("ACKJOB {own} RESULT shown")), Value::Int(1));
+    // Once the trace has come to this node, the node knows whose it is.
+    wait_until("the trace has come", || {
+        let reply = tenant.run(&format!("WAITJOB {job}"));
+        assert!(!all_text(&reply).contains("hidden"));
+        is_denied(&reply)
+    });
+    wait_until("its own result comes", || all_text(&tenant.run(&format!("WAITJOB {own}"))).contains("shown"));
+}

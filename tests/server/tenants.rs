@@ -1,0 +1,59 @@
+//! What of tenants needs users, files or many jobs; the rest is in tests/script/cases/tenants.txt.
+
+use disque::resp::Value;
+
+use crate::acl::{is_denied, log_in};
+use crate::support::{Scratch, Server};
+use crate::tools::{launch, text, wait_until, words};
+
+#[test]
+fn the_users_of_a_tenant_share_its_connections_and_cannot_lift_its_limits() {
+    let server = Server::start(&[]);
+    let mut operator = server.connect();
+    for (user, queues) in [("ann", "a.*"), ("amy", "a.mail"), ("bob", "b.*"), ("root", "* ~a.*")] {
+        assert_eq!(operator.run(&format!("ACL SETUSER {user} on >secret ~{queues} +@all")), Value::ok());
+    }
+    assert_eq!(operator.run("QCONF SET a.* tenant-max-connections 2"), Value::ok());
+    let [mut ann, amy, _bob, _root] = ["ann", "amy", "bob", "root"].map(|user| log_in(&server, user));
+    assert!(is_denied(&ann.run("QCONF SET a.* tenant-max-connections 9")));
+    assert!(is_denied(&ann.run("QCONF DEL a.* tenant-max-connections")));
+    assert_eq!(ann.run("QCONF DEL a.*"), Value::Int(0));
+    let mut third = server.connect();
+    for login in ["AUTH ann secret", "HELLO 3 AUTH amy secret"] {
+        assert!(text(&third.run(login)).contains("tenant-max-connections"), "{login}");
+    }
+    assert_eq!(ann.run("AUTH ann secret"), Value::ok(), "it has its place");
+    drop(amy);
+    wait_until("a place is free", || third.run("AUTH ann secret") == Value::ok());
+}
+
+#[test]
+fn jobs_count_that_are_older_than_the_tenant_or_than_the_process() {
+    let dir = Scratch::new();
+    let start =
+        || launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));
+    let server = start();
+    let mut client = server.connect();
+    let batch = format!("ADDJOBS a.old 0 BODIES{}", " x".repeat(1000));
+    let mut add = || match client.run(&batch) {
+        Value::Array(ids) => text(&ids[0]),
+        other => panic!("{}", text(&other)),
+    };
+    let ids: Vec<String> = (0..30).map(|_| add()).collect();
+    // In one piece, so that jobs end before and behind the place up to which the node has counted.
+    client.send_raw(
+        format!("QCONF SET a.* tenant-max-jobs 29971\r\nACKJOB {}\r\nDEBUG AUDIT\r\n", ids.join(" "))
+            .as_bytes(),
+    );
+    assert_eq!([client.reply(), client.reply(), client.reply()], [Value::ok(), Value::Int(30), Value::ok()]);
+    // MAXLEN refuses these jobs for as long as the tenant does not.
+    let probe = "ADDJOBS a.old 0 MAXLEN 1 BODIES x x";
+    wait_until("all are counted", || text(&client.run(probe)).starts_with("FULL"));
+    drop(server);
+    let server = start();
+    let mut client = server.connect();
+    wait_until("it has loaded", || text(&client.run(probe)).starts_with("FULL"));
+    assert!(text(&client.run("ADDJOB a.new x 0")).starts_with("D-"));
+    assert!(text(&client.run("ADDJOB a.new x 0")).starts_with("FULL"));
+    assert_eq!(client.run("DEBUG AUDIT"), Value::ok());
+}
