@@ -364,3 +364,19 @@ async fn managed_connection_survives_a_restart() {
         assert_eq!(ask::<String>(&mut manager, "ADDJOB q after 0").await.len(), 40, "{protocol}");
     }
 }
+
+/// At the server of `../run` that demands a certificate and a password.
+#[test]
+fn a_job_is_done_over_tls() {
+    let told = |name| std::env::var(name).expect("tests/clients/run sets it");
+    let file = |name| std::fs::read(format!("{}/{name}", told("DISQUE_CERTIFICATES"))).expect("it is there");
+    let own = redis::ClientTlsConfig { client_cert: file("client.crt"), client_key: file("client.key") };
+    let files = redis::TlsCertificates { client_tls: Some(own), root_cert: Some(file("authority.crt")) };
+    let url = format!("rediss://:{PASSWORD}@127.0.0.1:{}", told("DISQUE_TLS_PORT"));
+    let client = Client::build_with_tls(url, files).expect("the files are right");
+    let mut connection = client.get_connection().expect("it gets in");
+    let id: String = cmd("ADDJOB").arg(&["q", "body", "0"]).query(&mut connection).expect("it is added");
+    let jobs: Vec<Vec<String>> =
+        cmd("GETJOB").arg(&["FROM", "q"]).query(&mut connection).expect("it is delivered");
+    assert_eq!(jobs, [["q", &id, "body"]]);
+}
