@@ -107,6 +107,21 @@ fn member_stands_whatever_comes() {
 }
 
 #[test]
+fn acl_rules_stand_whatever_comes() {
+    replay_and_mutate(&targets::ACL_RULES);
+}
+
+#[test]
+fn sealed_frames_stand_whatever_comes() {
+    replay_and_mutate(&targets::SEALED_FRAMES);
+}
+
+#[test]
+fn tls_records_stand_whatever_comes() {
+    replay_and_mutate(&targets::TLS_RECORDS);
+}
+
+#[test]
 fn every_target_has_a_program_and_a_corpus_under_its_name() {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("utils/fuzz");
     let manifest = std::fs::read_to_string(fuzz.join("Cargo.toml")).expect("the targets have a manifest");

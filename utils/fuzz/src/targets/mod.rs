@@ -2,6 +2,7 @@
 //!
 //! They use the public interface of the package only, and no libFuzzer, so that a plain test can run them.
 
+mod acl_rules;
 mod aof_reader;
 mod bus_frames;
 mod command_table;
@@ -10,12 +11,15 @@ mod connection;
 mod engine;
 mod job_image;
 mod ledger;
+mod meddling;
 mod member;
 mod mutate;
 mod nodes_conf;
 mod pieces;
 mod replies;
 mod request_reader;
+mod sealed_frames;
+mod tls_records;
 
 pub use mutate::{Chance, mutate};
 
@@ -56,8 +60,15 @@ pub const JOB_IMAGE: Target = Target { name: "job_image", run: job_image::run, w
 /// Bytes as the life of a node among others.
 pub const MEMBER: Target = Target { name: "member", run: member::run, words: Vec::new };
 
+/// Bytes as rules for users.
+pub const ACL_RULES: Target = Target { name: "acl_rules", run: acl_rules::run, words: acl_rules::words };
+/// Bytes as what somebody does to the frames of a link with a secret.
+pub const SEALED_FRAMES: Target = Target { name: "sealed_frames", run: sealed_frames::run, words: Vec::new };
+/// Bytes as what somebody does to the records of an encrypted connection.
+pub const TLS_RECORDS: Target = Target { name: "tls_records", run: tls_records::run, words: Vec::new };
+
 /// All targets.
-pub const ALL: [Target; 10] = [
+pub const ALL: [Target; 13] = [
     REQUEST_READER,
     COMMAND_TABLE,
     CONFIG_FILE,
@@ -68,4 +79,7 @@ pub const ALL: [Target; 10] = [
     BUS_FRAMES,
     JOB_IMAGE,
     MEMBER,
+    ACL_RULES,
+    SEALED_FRAMES,
+    TLS_RECORDS,
 ];
