@@ -4,14 +4,15 @@
 //!
 //! The messages are those of jobs that are added with two copies on other nodes, delivered and acknowledged: per job
 //! two REPLJOB, GOTJOB, SETACK, GOTACK and DELJOB each, 64 jobs in one turn of the loop. Each figure is the best of
-//! many rounds of 640 messages.
+//! many rounds of 640 messages. The last table tells what `cluster-secret` costs for each frame.
 #![allow(missing_docs, reason = "a program has no public interface")]
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use disque::bus::{
-    Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, Notice, decode, holders_digest,
+    ClusterSecrets, Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, Notice, Session,
+    decode, holders_digest,
 };
 use disque::types::NodeId;
 
@@ -53,6 +54,46 @@ fn main() {
         let [bytes, write, read] = [bytes, write, read].map(|sum| 2.0 * sum);
         println!("{dialect:<26} {bytes:>8.0} {write:>10.0} {read:>10.0} {:>10.0}", write + read);
     }
+    println!();
+    println!("{:<26} {:>10} {:>10} {:>10}", "per frame, both ends", "bare ns", "checksum", "sealed");
+    for jobs in [1, WINDOW] {
+        let messages: Vec<Message<'_>> = (0..jobs as u64).map(|number| bench.repl_job(number)).collect();
+        let [bare, checksum, sealed] =
+            [(Features::BATCH, None), (Features::OURS, None), (Features::OURS, Some(&b"secret"[..]))]
+                .map(|(peer, secret)| frame_nanos(&header, &messages, peer, secret));
+        println!("{:<26} {bare:>10.0} {checksum:>10.0} {sealed:>10.0}", format!("{jobs} REPLJOB"));
+    }
+}
+
+/// How long it takes to write and read one frame with these messages, on a link with a secret or without.
+fn frame_nanos(header: &Header, messages: &[Message<'_>], peer: Features, secret: Option<&[u8]>) -> f64 {
+    let (mut there, mut back, mut frame) = (FrameWriter::new(), FrameWriter::new(), Vec::new());
+    let mut hearer = ClusterSecrets::new(secret).map(|secrets| {
+        let mut opener = Session::opening(secrets.clone(), true, [1; 23], &mut there);
+        let mut hearer = Session::accepting(secrets, true, [2; 23]);
+        there.push(header, &Message::Ping { gossip: Vec::new() }, NOW);
+        hearer.admit(take(&mut there, &mut frame), &mut back).expect("a greeting");
+        opener.admit(take(&mut back, &mut frame), &mut there).expect("an answer");
+        hearer.admit(take(&mut there, &mut frame), &mut back).expect("the greeting, sealed");
+        hearer
+    });
+    there.set_features(Some(peer));
+    let mut reader = FrameReader::new(MAX_FRAME_LEN);
+    let mut turn = || {
+        messages.iter().for_each(|message| _ = there.push(header, black_box(message), NOW));
+        let frame = take(&mut there, &mut frame);
+        if let Some(hearer) = &mut hearer {
+            hearer.admit(frame, &mut back).expect("it opens");
+        }
+        assert_eq!(read(&mut reader, frame), messages.len());
+    };
+    best(|| (0..TURNS).for_each(|_| turn())).as_nanos() as f64 / TURNS as f64
+}
+
+fn take<'a>(writer: &mut FrameWriter, frame: &'a mut Vec<u8>) -> &'a mut [u8] {
+    writer.bytes().clone_into(frame);
+    writer.consume(frame.len());
+    frame
 }
 
 /// Of one message; times in nanoseconds.
