@@ -75,6 +75,7 @@ const WAYS: &[&str] = &[
     "GETJOB NOHANG FROM $queue",
     "GETJOB NOHANG FROM PATTERN $queue*",
     "WORKING $job",
+    "WORKING $job TOKEN 1",
     "NACK $job",
     "MOVE $queue mine.b",
     "MOVE mine.c $queue",

@@ -1,8 +1,9 @@
-//! What of tenants needs users, files or many jobs; the rest is in tests/script/cases/tenants.txt.
+//! What of tenants needs users, files, other nodes or many jobs; the rest is in tests/script/cases/tenants.txt.
 
 use disque::resp::Value;
 
-use crate::acl::{is_denied, log_in};
+use crate::acl::{all_text, is_denied, log_in};
+use crate::rolling::Member;
 use crate::support::{Scratch, Server};
 use crate::tools::{launch, text, wait_until, words};
 
@@ -56,4 +57,20 @@ fn jobs_count_that_are_older_than_the_tenant_or_than_the_process() {
     assert!(text(&client.run("ADDJOB a.new x 0")).starts_with("D-"));
     assert!(text(&client.run("ADDJOB a.new x 0")).starts_with("FULL"));
     assert_eq!(client.run("DEBUG AUDIT"), Value::ok());
+}
+
+#[test]
+fn every_node_knows_the_limit_and_counts_its_copies_until_the_job_is_done() {
+    let members = Member::three();
+    let [mut first, mut second] = [0, 1].map(|number| members[number].server.connect());
+    let job = text(&first.run("ADDJOB a.one x 0 REPLICATE 3"));
+    assert_eq!(first.run("QCONF SET a.* tenant-max-jobs 1"), Value::ok());
+    wait_until("the other knows it", || all_text(&second.run("QCONF LIST")).contains("tenant-max-jobs"));
+    assert!(text(&second.run("ADDJOB a.two x 0")).starts_with("FULL"));
+    assert_eq!(first.run(&format!("ACKJOB {job}")), Value::Int(1));
+    wait_until("there is room", || text(&second.run("ADDJOB a.two x 0 REPLICATE 3")).starts_with("D-"));
+    assert!(text(&first.run("ADDJOB a.one x 0")).starts_with("FULL"));
+    for member in &members {
+        assert_eq!(member.server.connect().run("DEBUG AUDIT"), Value::ok());
+    }
 }
