@@ -180,10 +180,13 @@ impl Engine {
         let job = &self.jobs[index];
         let (id, delivered) = (job.id, job.holders);
         let (nodes_known, digest) = (delivered.len(), self.digest_of(delivered));
-        let notice = Notice::SetAck { nodes_known, digest, done: job.flags.contains(JobFlags::DONE) };
+        let done = job.flags.contains(JobFlags::DONE);
+        if !done {
+            self.send_successor_ahead(index, nodes, out);
+        }
         // First, on the same link: who confirms the acknowledgement knows the result.
         self.tell_trace(nodes, id, out);
-        self.tell_all(nodes, id, notice, out);
+        self.tell_all(nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
     }
 
     fn is_collected(&self, index: JobIndex) -> bool {

@@ -12,7 +12,7 @@ use super::effect::Effects;
 use super::job::JobIndex;
 use super::life::{Draft, Due, Then};
 use super::request::{JobState, Replication};
-use crate::types::{Derivation, EndReason, Extras, JobId, Millis, Span32};
+use crate::types::{Derivation, EndReason, Extras, JobId, Millis, NodeSet, Span32};
 
 /// How long no node delivers a job that another one is about to take the place of. Then somebody looks again.
 pub(super) const HAND_OVER: Millis = Millis(30_000);
@@ -55,6 +55,29 @@ impl Engine {
             replication: Replication::Sync,
             timeout: Millis(0),
             kept_here: !self.keeps_no_copies(replicate),
+        }
+    }
+
+    /// These nodes are about to hear that the job is over. A holder that was away gets the successor first, on the same link, so
+    /// that the holder trades one copy for the other.
+    #[cold]
+    pub(super) fn send_successor_ahead(&mut self, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+        let job = &self.jobs[index];
+        let (id, is_repeated, nodes) =
+            (job.id, job.flags.tries() > 0, nodes.intersection(self.nodes.linked()));
+        if nodes.is_empty() || job.is_at_most_once() || job.is_dummy() {
+            return;
+        }
+        for why in [Derivation::DeadLetter, Derivation::Move] {
+            let Some(next) = self.jobs.find(&successor_of(&id, why)) else { continue };
+            let successor = &mut self.jobs[next];
+            // Only the node that made the successor knows which holders have confirmed it, and only until it restarts.
+            let may_lack = is_repeated || !successor.confirmed.contains_all(nodes);
+            if may_lack && matches!(successor.state, JobState::Active | JobState::Queued) {
+                successor.confirmed = successor.confirmed.without(nodes);
+                let missing = u32::from(successor.replicate).saturating_sub(successor.holders.len());
+                self.copy_to_more(next, missing, out);
+            }
         }
     }
 

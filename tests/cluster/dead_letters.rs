@@ -164,3 +164,22 @@ fn a_queue_of_dead_letters_has_none_of_its_own() {
     assert_eq!(net.take(0, "q.dead"), Some(letter));
     assert_eq!(waiting(&mut net, "q.dead.dead"), Vec::<String>::new());
 }
+
+#[test]
+fn a_holder_that_was_away_gets_the_letter_before_it_gives_up_the_job() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 600");
+    assert_eq!(net.take(0, "q"), Some(job.clone()));
+    for place in 0..2 {
+        net.cut_link(place, 2);
+        net.cut_link(2, place);
+    }
+    bury(&mut net, 0, &job);
+    net.run(Millis(5000));
+    let letter = net.take(0, "q.dead").expect("two nodes are enough");
+    net.kill(0);
+    net.heal();
+    let is_active = |net: &mut Net, job: &str| net.show(2, job, "state").as_deref() == Some("active");
+    net.run_until(Millis(30_000), |net| !is_active(net, &job)).expect("the node hears that the job is over");
+    assert!(is_active(&mut net, &letter));
+}
