@@ -37,6 +37,9 @@ impl Engine {
                     self.tell(sender, id, Notice::Working, out);
                 } else if let Some(pause) = pause_left(job, now) {
                     self.tell_that_held_to(NodeSet::only(sender), index, pause, Counts::NONE, out);
+                } else if job.flags.contains(JobFlags::HELD) && !self.hearers_of_pauses().contains(sender) {
+                    // This node queues the job in a moment, which the sender cannot know.
+                    self.tell(sender, id, Notice::Working, out);
                 }
             }
         }

@@ -110,6 +110,11 @@ impl Engine {
         self.policy(self.jobs[index].queue).pause.input
     }
 
+    /// The nodes that understand HELDBACK.
+    pub(super) fn hearers_of_pauses(&self) -> NodeSet {
+        self.nodes.those_with(Features::BATCH.and(Features::SKIPS))
+    }
+
     /// Tells some nodes that a job is held back here, and for how long: none of them queues it before. Nodes that do not
     /// know the message wait for a retry period, and ask again.
     pub(super) fn tell_that_held_to(
@@ -124,7 +129,7 @@ impl Engine {
         if !job.is_shared() {
             return;
         }
-        let able = nodes.intersection(self.nodes.those_with(Features::BATCH.and(Features::SKIPS)));
+        let able = nodes.intersection(self.hearers_of_pauses());
         let (id, others) = (job.id, nodes.without(able));
         let totals = Totals { nacks: job.nacks, additional_deliveries: job.additional_deliveries };
         let message = Message::HeldBack { job: id, pause, totals };

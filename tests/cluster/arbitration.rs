@@ -212,3 +212,18 @@ fn the_pause_of_a_job_outlives_the_node_that_held_it_back() {
     assert_eq!(net.show(1, &job, "nacks"), Some("2".to_owned()));
     assert_eq!(net.show(1, &job, "additional-deliveries"), Some("0".to_owned()));
 }
+
+#[test]
+fn a_holder_of_rc1_is_put_off_until_the_very_end_of_a_pause() {
+    let mut net = Net::cluster(2);
+    net.turn_rc1(1, true);
+    for _ in 0..40 {
+        net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");
+    }
+    let jobs: Vec<String> = std::iter::from_fn(|| net.take(0, "q")).take(40).collect();
+    assert_eq!(net.say(0, &format!("NACK {} DELAY 10", jobs.join(" "))), ":40");
+    net.run(Millis(9550));
+    net.delivered.clear();
+    net.run(Millis(400));
+    assert!(net.delivered.contains_key("WORKING"), "{:?}", net.delivered);
+}
