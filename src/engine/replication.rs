@@ -503,6 +503,11 @@ impl Engine {
     /// for the copy. An at-most-once job has none.
     pub(super) fn is_no_holder(&mut self, node: NodeIndex, index: JobIndex, out: &mut Effects) {
         let job = &mut self.jobs[index];
+        if job.state == JobState::WaitReplication {
+            // A node that leaves has taken its confirmation back. The next try asks for another copy.
+            job.confirmed.remove(node);
+        }
+
         if !matches!(job.state, JobState::Active | JobState::Queued) {
             return;
         }

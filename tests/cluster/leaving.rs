@@ -259,3 +259,15 @@ fn a_job_that_stays_at_a_leaving_node_finds_its_worker() {
     let answer = net.await_answer(1, worker, Millis(10_000)).expect("it comes");
     assert!(answer.contains(&job), "{answer}");
 }
+
+#[test]
+fn a_copy_that_a_leaving_node_has_removed_is_not_promised_to_the_producer() {
+    let mut net = Net::cluster(3);
+    net.cut_link(0, 2);
+    let client = net.tell(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
+    net.run(Millis(100));
+    leave(&mut net, 1).expect("both others have the job");
+    net.heal();
+    let answer = net.await_answer(0, client, Millis(11_000)).expect("its time is over");
+    assert!(answer.starts_with("-NOREPL"), "{answer}");
+}
