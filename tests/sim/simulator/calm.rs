@@ -80,6 +80,9 @@ impl World {
         } else {
             if self.now >= self.calm_since + PATIENCE && !std::mem::replace(&mut self.counted, true) {
                 self.count_holders();
+
+                // A CRON SET that a cut has held up may have come after the clients' CRON DEL.
+                (0..self.nodes.len()).for_each(|node| self.say(node, "CRON DEL beat"));
             }
             let agreed = self.put_in_order(true);
             if agreed && self.now >= self.calm_since + PATIENCE {
@@ -243,23 +246,24 @@ impl World {
                 }
                 // The oldest job may be one that waits for its turn in its group.
                 if let Some(oldest) = queue.oldest.filter(|_| queue.holdups.behind_groups == 0) {
-                    let first = jobs.entry(queue.name).or_insert(oldest);
-                    *first = oldest.min(*first);
+                    let (first, len) = jobs.entry(queue.name).or_insert((oldest, 0));
+                    (*first, *len) = (oldest.min(*first), *len + queue.len);
                 }
             });
         }
         let (now, before) = (self.now, std::mem::take(&mut self.apart));
         let bound = if self.plan.rc1 == 0 { OPERATE_EVERY } else { 12 * OPERATE_EVERY };
-        for (queue, job) in jobs.into_iter().filter(|(queue, _)| workers.contains(queue)) {
+        for (queue, (job, len)) in jobs.into_iter().filter(|(queue, _)| workers.contains(queue)) {
             // The same job was the first one when it was looked last, and a worker waited then, too.
-            let since =
-                before.get(&queue).filter(|(other, _)| *other == job).map_or(now, |(_, since)| *since);
+            // If the queue is shorter now, the workers got more urgent jobs meanwhile.
+            let same = before.get(&queue).filter(|(other, earlier, _)| *other == job && *earlier <= len);
+            let since = same.map_or(now, |(.., since)| *since);
             if now - since >= bound {
                 let name = String::from_utf8_lossy(&queue).into_owned();
                 let secs = (now - since) / SECOND;
                 self.violate("apart", format!("a job of {name} and a worker have waited for {secs} s"));
             }
-            self.apart.insert(queue, (job, since));
+            self.apart.insert(queue, (job, len, since));
         }
     }
 

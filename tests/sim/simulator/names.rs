@@ -17,7 +17,8 @@ pub const QUEUES: [&[u8]; 2] = [b"once", b"ticks"];
 const KEY_LASTS: u64 = 120 * SECOND;
 
 /// Faults during which two jobs may have one key: the nodes cannot talk to each other, or lose what they know.
-const EXCUSES_KEYS: [Kind; 26] = [
+const EXCUSES_KEYS: [Kind; 27] = [
+    Kind::LinkReset,
     Kind::Delay,
     Kind::Loss,
     Kind::OneWayCut,

@@ -50,7 +50,8 @@ impl World {
         if cut {
             let at = self.net_chance.between(1, piece.bytes.len() as u64 - 1) as usize;
             let rest = piece.bytes.split_off(at);
-            let later = piece.at + 1 + self.net_chance.below(latency + 1);
+            // Counted from now: else the cuts of a busy link add up to a delay that no fault explains.
+            let later = piece.at.max(self.now + latency + self.net_chance.below(latency + 1)) + 1;
             let first = Piece { kinds: piece.kinds, only_here: Vec::new(), fin: false, ..piece };
             let rest = Piece { at: later, bytes: rest, only_here: piece.only_here, ..first };
             self.put(conn, way, first);

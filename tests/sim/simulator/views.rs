@@ -2,6 +2,7 @@
 //! would go on delivering it, and nobody has a copy that no other holder knows of.
 
 use disque::aof::{JobRecord, Record};
+use disque::bus::{NodeFlags, NodeLine};
 use disque::engine::{Engine, Walk};
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
@@ -104,20 +105,31 @@ impl World {
     /// A node removed its copy of a job when another one confirmed its own, as only leaving nodes do. The operator took this
     /// copy away if the nodes that stay are fewer than the copies that the producer was promised. If they are enough, the
     /// leaving node had to see to it that they have them, and nothing is excused. For copies that were promised to be on disks
-    /// only nodes that keep a file count.
+    /// only nodes count of which the leaving node can know that they keep a file.
     pub fn copy_was_removed(&mut self, node: usize, id: &Id) {
         let Some(engine) = &self.nodes[node].engine else { return };
         let (reachable, promised) = (engine.cluster_info().reachable_nodes, self.ledger.copies_promised(id));
         let on_disks = self.ledger.is_on_disks(id);
         let counts = |other: &usize| *other != node && (!on_disks || self.nodes[*other].log.is_some());
         let others: Vec<usize> = (0..self.nodes.len()).filter(counts).collect();
-        if reachable.min(others.len() as u64) >= u64::from(promised) {
+        let takers = others.iter().filter(|other| !on_disks || self.hears_of_disk(node, **other)).count();
+        if reachable.min(takers as u64) >= u64::from(promised) {
             return;
         }
         let copies = others.into_iter().filter(|other| self.known_at(*other).active.contains(id)).count();
         if copies < promised as usize {
             self.ledger.copy_withdrawn(id, self.nodes[node].log.is_some());
         }
+    }
+
+    /// Whether a node has a working link to another one that stays, in a dialect that has a word for disks.
+    fn hears_of_disk(&self, node: usize, other: usize) -> bool {
+        let (Some(engine), Some(peer)) = (&self.nodes[node].engine, &self.nodes[other].engine) else {
+            return false;
+        };
+        let is_well = |line: &NodeLine| line.connected && line.flags == NodeFlags::NONE;
+        self.plan.rc1 & (1 << node | 1 << other) == 0
+            && engine.known_nodes().nodes.iter().any(|line| line.id == peer.header().sender && is_well(line))
     }
 
     /// Compares what a node knows with what it knew when it was looked at last.

@@ -94,8 +94,8 @@ pub struct World {
     pub coverage: Coverage,
     pub calm: bool,
     pub calm_since: u64,
-    /// Queues in which a job waited while a worker did, by the time when the job was created, and since when.
-    pub apart: BTreeMap<Box<[u8]>, (UnixMillis, u64)>,
+    /// Queues in which a job waited while a worker did, with the time when the job was created, the length of the queue, and since when.
+    pub apart: BTreeMap<Box<[u8]>, (UnixMillis, u64, u64)>,
     /// Whether the clusters of the beginning were seen to be whole.
     pub founded: bool,
     /// Faults that have ended and after which not all nodes have met yet.

@@ -245,8 +245,9 @@ impl Court<'_> {
     fn may_have_lost(&self, since: u64) -> bool {
         let kills = if is_durable(self.plan) { 0 } else { self.faults(KILLS, since) };
         let losses = kills + self.faults(LOSSES, since);
-        // A node with a new identity, or one that was emptied, is alone or knows no policy for a moment.
+        // A node with a new identity, or one that was emptied, is alone or knows no policy for a moment; for good, if all were emptied.
         self.faults(&[Kind::NewId, Kind::Flush, Kind::Forget], since) > 0
+            || self.faults(&[Kind::NewId, Kind::Flush], 0) >= self.plan.nodes
             || (losses > 0 && losses + self.faults(&[Kind::Leave], since) >= self.plan.nodes.min(2))
     }
 
