@@ -1,13 +1,14 @@
 //! After the storm: all faults end, the operator puts the cluster in order, workers take what is there, and within a
 //! computed time everything must be at rest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use disque::engine::{Engine, JobState};
 use disque::types::NodeId;
 
 use super::client::Role;
 use super::ledger::{self, queue_name};
+use super::meeting::Meeting;
 use super::plan::{Kind, MS, SECOND};
 use super::plays;
 use super::world::{Event, World};
@@ -69,6 +70,7 @@ impl World {
     pub fn operate(&mut self) {
         if !self.calm {
             self.change_policies();
+            self.watch_meeting(false);
             if !self.founded {
                 self.founded = self.put_in_order(self.plan.second_cluster == 0);
             }
@@ -85,12 +87,12 @@ impl World {
                 (0..self.nodes.len()).for_each(|node| self.say(node, "CRON DEL beat"));
             }
             let agreed = self.put_in_order(true);
-            if agreed && self.now >= self.calm_since + PATIENCE {
-                self.judge_meetings();
-            }
-            let winds_up = agreed && self.now >= self.calm_since + PATIENCE && self.wind_up_play();
+            let is_whole = agreed && self.now >= self.calm_since + PATIENCE;
+            let was_meeting = self.meeting != Meeting::Over;
+            self.watch_meeting(is_whole);
+            let winds_up = is_whole && self.wind_up_play();
             let over = self.now > self.calm_since + self.calm_limit();
-            let rests = agreed && !winds_up && self.is_at_rest();
+            let rests = agreed && !winds_up && !was_meeting && self.is_at_rest();
             if self.has_rested(rests) || over {
                 return self.judge(agreed);
             }
@@ -230,41 +232,6 @@ impl World {
         let mut known = (0..self.nodes.len()).filter_map(|node| self.policies_of(node));
         let first = known.next();
         known.all(|rows| Some(rows) == first)
-    }
-
-    /// A job that waits and a worker that waits, at whatever nodes, meet within a bound. Nodes of Disque 1.0-rc1 ask for
-    /// jobs every 30 seconds.
-    fn judge_meetings(&mut self) {
-        let (mut jobs, mut workers) = (BTreeMap::new(), BTreeSet::new());
-        for engine in self.nodes.iter().filter(|node| node.runs()).filter_map(|node| node.engine.as_ref()) {
-            engine.queues_from(0, usize::MAX, |queue| {
-                if queue.pause.output {
-                    return;
-                }
-                if queue.blocked > 0 {
-                    workers.insert(queue.name.clone());
-                }
-                // The oldest job may be one that waits for its turn in its group.
-                if let Some(oldest) = queue.oldest.filter(|_| queue.holdups.behind_groups == 0) {
-                    let (first, len) = jobs.entry(queue.name).or_insert((oldest, 0));
-                    (*first, *len) = (oldest.min(*first), *len + queue.len);
-                }
-            });
-        }
-        let (now, before) = (self.now, std::mem::take(&mut self.apart));
-        let bound = if self.plan.rc1 == 0 { OPERATE_EVERY } else { 12 * OPERATE_EVERY };
-        for (queue, (job, len)) in jobs.into_iter().filter(|(queue, _)| workers.contains(queue)) {
-            // The same job was the first one when it was looked last, and a worker waited then, too.
-            // If the queue is shorter now, the workers got more urgent jobs meanwhile.
-            let same = before.get(&queue).filter(|(other, earlier, _)| *other == job && *earlier <= len);
-            let since = same.map_or(now, |(.., since)| *since);
-            if now - since >= bound {
-                let name = String::from_utf8_lossy(&queue).into_owned();
-                let secs = (now - since) / SECOND;
-                self.violate("apart", format!("a job of {name} and a worker have waited for {secs} s"));
-            }
-            self.apart.insert(queue, (job, len, since));
-        }
     }
 
     /// Whether nothing is pending anywhere.

@@ -368,6 +368,10 @@ impl Client {
                     }
                     1 => {
                         ledger.rejected(&held.id);
+                        // As if another worker had the job too, and succeeded.
+                        if self.chance.permille(300) && plan.rc1 == 0 {
+                            self.hand.push_back(Held { intent: Intent::Ack, due: now + SECOND, ..held });
+                        }
                         resp::request(&[b"NACK", &held.id, b"DEAD"])
                     }
                     _ => one(b"NACK"),

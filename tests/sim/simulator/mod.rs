@@ -42,6 +42,7 @@ mod gate;
 pub mod history;
 pub mod ledger;
 mod log;
+mod meeting;
 mod names;
 mod node;
 mod people;

@@ -340,13 +340,18 @@ impl World {
         if !self.nodes[node].runs() {
             return None;
         }
+        self.operator_reply = None;
+        self.request_as(OPERATOR, node, args);
+        self.operator_reply.take()
+    }
+
+    /// A client beside the machine, which has no connection, sends a request.
+    pub fn request_as(&mut self, client: ClientId, node: usize, args: &[&[u8]]) {
         let bytes = super::resp::request(args);
         let mut reader = RequestReader::new();
         let whole = matches!(reader.next(&bytes), Ok(Next::Request { end }) if end == bytes.len());
         assert!(whole, "operators send whole requests");
-        self.operator_reply = None;
-        self.execute(node, OPERATOR, None, reader.args(&bytes));
-        self.operator_reply.take()
+        self.execute(node, client, None, reader.args(&bytes));
     }
 
     /// Bytes of another node have come.
@@ -415,7 +420,11 @@ impl World {
                         _ => None,
                     };
                     let before = self.unfinished_jobs(node);
+                    let at_stake = only_in(&message);
                     self.step(node, Input::Message { via, header: &header, message });
+                    if !self.nodes[node].runs() {
+                        at_stake.iter().for_each(|job| self.ledger.excuse(job));
+                    }
                     if let Some(job) = confirmed.filter(|_| self.unfinished_jobs(node) < before) {
                         self.copy_was_removed(node, &job.text());
                     }

@@ -13,6 +13,7 @@ use super::client::{Client, Role};
 use super::clock::NodeClock;
 use super::coverage::Coverage;
 use super::ledger::Ledger;
+use super::meeting::Meeting;
 use super::node::Node;
 use super::plan::{Kind, MS, Plan, SECOND};
 use super::quiet::Said;
@@ -94,8 +95,7 @@ pub struct World {
     pub coverage: Coverage,
     pub calm: bool,
     pub calm_since: u64,
-    /// Queues in which a job waited while a worker did, with the time when the job was created, the length of the queue, and since when.
-    pub apart: BTreeMap<Box<[u8]>, (UnixMillis, u64, u64)>,
+    pub meeting: Meeting,
     /// Whether the clusters of the beginning were seen to be whole.
     pub founded: bool,
     /// Faults that have ended and after which not all nodes have met yet.
@@ -153,7 +153,7 @@ impl World {
             coverage: Coverage::default(),
             calm: false,
             calm_since: 0,
-            apart: BTreeMap::new(),
+            meeting: Meeting::WorkerWaits,
             founded: false,
             unmet: Vec::new(),
             counted: false,

@@ -1,0 +1,54 @@
+//! A job that waits and a worker that waits meet within a bound, at whatever nodes.
+//!
+//! One worker waits for a queue of its own through the whole storm. When the cluster is whole again, another node gets a job for it.
+
+use disque::engine::ClientId;
+
+use super::ledger::text;
+use super::plan::SECOND;
+use super::world::World;
+
+const WORKER: ClientId = ClientId(u64::MAX - 1);
+const QUEUE: &[u8] = b"rare";
+/// The operator looks no sooner.
+const BOUND: u64 = 5 * SECOND;
+/// Nodes of Disque 1.0-rc1 ask for jobs every 30 seconds.
+const BOUND_WITH_RC1: u64 = 60 * SECOND;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Meeting {
+    WorkerWaits,
+    BothWait { job: String, since: u64 },
+    Over,
+}
+
+impl World {
+    /// Takes the next step. `is_whole`: the storm is over, and all nodes reach each other.
+    pub fn watch_meeting(&mut self, is_whole: bool) {
+        let node = self.plan.seed as usize / 7 % self.plan.nodes;
+        let Some(engine) = &self.nodes[node].engine else { return };
+        let waits = engine.queue_facts(QUEUE).is_some_and(|queue| queue.blocked > 0);
+        let bound = if self.plan.rc1 == 0 { BOUND } else { BOUND_WITH_RC1 };
+        match self.meeting.clone() {
+            Meeting::WorkerWaits if !waits => self.request_as(WORKER, node, &[b"GETJOB", b"FROM", QUEUE]),
+            Meeting::WorkerWaits if is_whole => {
+                let other = (node + 1) % self.plan.nodes;
+                let reply = self.ask(other, &[b"ADDJOB", QUEUE, b"x", b"0", b"REPLICATE", b"1"]);
+                if let Some(id) = reply.as_deref().and_then(|reply| reply.strip_prefix(b"+")) {
+                    self.meeting = Meeting::BothWait { job: text(id.trim_ascii()), since: self.now };
+                }
+            }
+            Meeting::BothWait { job, .. } if !waits => {
+                drop(self.ask(node, &[b"ACKJOB", job.as_bytes()]));
+                self.meeting = Meeting::Over;
+            }
+            Meeting::BothWait { job, since } if self.now - since >= bound => {
+                self.violate(
+                    "apart",
+                    format!("{job} and a worker at node {node} have waited for {} s", bound / SECOND),
+                );
+            }
+            _ => {}
+        }
+    }
+}
