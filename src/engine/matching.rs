@@ -461,8 +461,9 @@ impl Engine {
                 let now = self.now;
                 let queue = self.queues.queue_mut(name).expect("it was found above");
                 queue.traffic_mut(now).demand.begin_anew();
-                self.balance(name, out);
             }
+            // Also if the meeting point is the same: a node that was alone meanwhile has stopped repeating its words.
+            self.balance(name, out);
         }
         self.meeting_points.moved = (end < self.queues.slots()).then_some(end);
     }

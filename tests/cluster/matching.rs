@@ -160,3 +160,17 @@ fn a_client_that_goes_leaves_no_call_for_a_job() {
     net.run(Millis(1000));
     assert_eq!(net.states(&job), ["queued", "-", "-"]);
 }
+
+#[test]
+fn a_worker_whose_node_was_alone_for_a_while_gets_jobs_from_others_again() {
+    let mut net = Net::cluster(2);
+    let worker = net.tell(0, "GETJOB FROM q");
+    net.run(Millis(1000));
+    net.forget(0, crate::net::id(2));
+    net.forget(1, crate::net::id(1));
+    net.run(Millis(120_000));
+    net.meet(0, 1);
+    net.run_until(Millis(10_000), Net::agrees).expect("they meet again");
+    let job = net.add_job(1, "ADDJOB q hello 1000 REPLICATE 1");
+    assert!(net.await_answer(0, worker, Millis(1000)).is_some_and(|answer| answer.contains(&job)));
+}
