@@ -65,7 +65,9 @@ impl Load {
             let near = if target.apart { &target.addresses[0] } else { target.consumer_address(number) };
             let mut link = Link::open(near, &target.speech, number)?;
             if target.apart {
-                link.far = Some(Wire::open(target.consumer_address(number), &target.speech, number)?);
+                // A number of its own: NATS sends each answer to all connections that share an inbox.
+                link.far =
+                    Some(Wire::open(target.consumer_address(number), &target.speech, connections + number)?);
             }
             let interest = Interest::READABLE | Interest::WRITABLE;
             for wire in [Some(&mut link.wire), link.far.as_mut()].into_iter().flatten() {
