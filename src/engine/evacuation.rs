@@ -55,8 +55,8 @@ pub(super) struct Evacuation {
     under_way: VecDeque<UnderWay>,
     /// Since when, until the node is empty for the first time.
     begun: Option<UnixMillis>,
-    /// Since this process started, others were given jobs that holders out of reach still look for here.
-    gave_away: bool,
+    /// The nodes that got jobs since this process started. Holders out of reach still look for those jobs here.
+    given_to: NodeSet,
 }
 
 impl Evacuation {
@@ -67,7 +67,7 @@ impl Evacuation {
 
     /// This node does not leave any more. What it gave away stays where it is.
     pub(super) fn stop(&mut self) {
-        *self = Evacuation { gave_away: self.gave_away, ..Evacuation::default() };
+        *self = Evacuation { given_to: self.given_to, ..Evacuation::default() };
     }
 
     /// How many more jobs and bytes may be sent.
@@ -86,7 +86,7 @@ impl Engine {
             starts_at,
             cursor: Some(0),
             begun: Some(now),
-            gave_away: self.evacuation.gave_away,
+            given_to: self.evacuation.given_to,
             ..Evacuation::default()
         };
         self.work_by(starts_at);
@@ -254,7 +254,7 @@ impl Engine {
             let told = holders.intersection(self.nodes.extended());
             self.send_all(told, &Message::Holders { job: id, nodes: Vec::new().into() }, out);
             self.drop_record(index);
-            self.evacuation.gave_away = true;
+            self.evacuation.given_to = self.evacuation.given_to.union(holders);
         }
     }
 
@@ -262,9 +262,11 @@ impl Engine {
     /// out of reach, the holder does not know who has the job now, and would forget that it is done: it is told to ask
     /// everybody.
     pub(super) fn name_possible_takers(&mut self, holder: NodeIndex, id: JobId, out: &mut Effects) {
-        let may_have_left = self.nodes.is_leaving() || self.evacuation.gave_away;
+        let may_have_left = self.nodes.is_leaving() || !self.evacuation.given_to.is_empty();
         if may_have_left && self.nodes.extended().contains(holder) {
-            let takers = self.takers().without(NodeSet::only(holder));
+            // The node that took the job may be out of reach by now.
+            let earlier = self.evacuation.given_to.intersection(self.nodes.members());
+            let takers = self.takers().union(earlier).without(NodeSet::only(holder));
             let nodes = takers.iter().map(|node| self.nodes.id(node)).collect::<Vec<_>>().into();
             self.send(holder, Outgoing::Other(Box::new(Message::Holders { job: id, nodes })), out);
         }

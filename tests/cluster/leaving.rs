@@ -105,7 +105,7 @@ fn what_is_on_the_disk_of_the_node_goes_to_nodes_with_disks() {
 /// no such job, and forgot that the job is done. A third node had it by then.
 #[test]
 fn an_acknowledgement_finds_a_job_that_was_given_away_meanwhile() {
-    for stays in [false, true] {
+    for (stays, taker_is_away) in [(false, false), (true, false), (true, true)] {
         let mut net = Net::cluster(3);
         let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
         let holder = (1..3).find(|place| net.show(*place, &job, "state").is_some()).expect("a copy");
@@ -123,6 +123,9 @@ fn an_acknowledgement_finds_a_job_that_was_given_away_meanwhile() {
         // The link between the two that hold the job comes back last.
         net.heal();
         net.cut(holder, third);
+        if taker_is_away {
+            net.cut_link(0, third);
+        }
         net.run(Millis(200_000));
         net.heal();
         net.run(Millis(200_000));
