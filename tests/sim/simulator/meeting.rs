@@ -5,15 +5,16 @@
 use disque::engine::ClientId;
 
 use super::ledger::text;
-use super::plan::SECOND;
+use super::plan::{Kind, SECOND};
 use super::world::World;
 
 const WORKER: ClientId = ClientId(u64::MAX - 1);
 const QUEUE: &[u8] = b"rare";
 /// The operator looks no sooner.
 const BOUND: u64 = 5 * SECOND;
-/// Nodes of Disque 1.0-rc1 ask for jobs every 30 seconds.
-const BOUND_WITH_RC1: u64 = 60 * SECOND;
+/// Nodes of Disque 1.0-rc1 ask for jobs every 30 seconds. Ours repeat their words as often, which a meeting point needs that had
+/// forgotten them.
+const BOUND_BY_REPETITION: u64 = 60 * SECOND;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Meeting {
@@ -28,7 +29,8 @@ impl World {
         let node = self.plan.seed as usize / 7 % self.plan.nodes;
         let Some(engine) = &self.nodes[node].engine else { return };
         let waits = engine.queue_facts(QUEUE).is_some_and(|queue| queue.blocked > 0);
-        let bound = if self.plan.rc1 == 0 { BOUND } else { BOUND_WITH_RC1 };
+        let forgot = self.ledger.history.count(&[Kind::Forget], self.calm_since, self.now) > 0;
+        let bound = if self.plan.rc1 != 0 || forgot { BOUND_BY_REPETITION } else { BOUND };
         match self.meeting.clone() {
             Meeting::WorkerWaits if !waits => self.request_as(WORKER, node, &[b"GETJOB", b"FROM", QUEUE]),
             Meeting::WorkerWaits if is_whole => {
