@@ -183,3 +183,11 @@ fn a_holder_that_was_away_gets_the_letter_before_it_gives_up_the_job() {
     net.run_until(Millis(30_000), |net| !is_active(net, &job)).expect("the node hears that the job is over");
     assert!(is_active(&mut net, &letter));
 }
+
+#[test]
+fn a_job_can_be_given_up_before_its_queue_exists() {
+    let mut net = Net::of(1);
+    let job = net.add_job(0, "ADDJOB q hello 0 DELAY 100");
+    bury(&mut net, 0, &job);
+    assert_eq!(waiting(&mut net, "q.dead").len(), 1);
+}
