@@ -108,3 +108,15 @@ fn a_cut_and_its_end_exceed_no_limit() {
     assert!(crew.handed_out.len() - during >= 95, "{} after it", crew.handed_out.len() - during);
     assert!(during >= 200, "the sides went on: {during}");
 }
+
+#[test]
+fn a_node_that_reaches_both_sides_of_a_cut_counts_for_one_of_them() {
+    for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+        let mut net = limited("rate 10/s", 400);
+        let mut crew = Crew::new(&mut net, &[0, 1, 2], 1, Millis(20));
+        net.cut(one, other);
+        crew.run(&mut net, Millis(60_000));
+        let most = crew.most_within(Millis(10_000));
+        assert!(most <= 104, "{most} jobs in ten seconds");
+    }
+}

@@ -288,8 +288,14 @@ impl Cluster {
     }
 
     /// Members that this node suspects, not yet taken for failing.
-    pub(super) fn suspects(&self) -> impl Iterator<Item = NodeIndex> {
+    pub(in crate::engine) fn suspects(&self) -> impl Iterator<Item = NodeIndex> {
         let members: NodeSet = self.table.members();
         members.iter().filter(|node| self.table[*node].pfail)
+    }
+
+    /// This node, and the members whose last word about a suspect was that they cannot reach it either.
+    pub(in crate::engine) fn cut_off_from(&self, suspect: NodeIndex) -> NodeSet {
+        let reporters = self.table[suspect].reports.iter().map(|(reporter, _)| NodeSet::only(*reporter));
+        reporters.fold(NodeSet::only(NodeIndex::MYSELF), NodeSet::union)
     }
 }

@@ -9,6 +9,8 @@
 //!
 //! * a node that becomes the home after others have gone waits for a node timeout. The former one may be alive;
 //! * a home whose side grows keeps its smaller share for [`SETTLING`]. The other side may have a home still.
+//!
+//! A node that reaches two homes counts for the one that comes first in the queue's order, which is the one that it asks.
 
 mod office;
 
@@ -20,7 +22,7 @@ use super::policy::Policy;
 use super::queue::Queue;
 use crate::bus::Matching;
 use crate::types::value::{Value, ValueError, one};
-use crate::types::{Millis, NodeId, UnixMillis};
+use crate::types::{Millis, NodeId, NodeSet, UnixMillis};
 use office::{Ask, Budget, Given, Office};
 
 /// How long it takes until all nodes that can talk to each other know it.
@@ -285,7 +287,10 @@ impl Engine {
         let limits = self.queues.queue(name).map_or(Limits::default(), |queue| Limits::of(&queue.policy));
         let all = self.nodes.members().len() + 1;
         let now = self.meeting_points.side();
-        let mut here = now.len();
+        let better_homes =
+            self.nodes.suspects().filter(|node| !self.is_home_among(name, NodeSet::only(*node)));
+        let mut here =
+            better_homes.fold(now, |side, home| side.intersection(self.nodes.cut_off_from(home))).len();
         for Side { nodes, until } in self.meeting_points.former_sides() {
             let age = self.now.since(*until);
             if age < SETTLING {
