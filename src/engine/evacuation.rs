@@ -258,6 +258,18 @@ impl Engine {
         }
     }
 
+    /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
+    /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
+    pub fn is_withdrawn(&self, message: &Message<'_>) -> bool {
+        let confirmed = match message {
+            _ if self.evacuation.given_to.is_empty() => &[],
+            Message::Notice { job, notice: Notice::GotJob } => std::slice::from_ref(job),
+            Message::GotJobs { jobs } => jobs.as_slice(),
+            _ => &[],
+        };
+        confirmed.iter().any(|job| self.jobs.find(job).is_none())
+    }
+
     /// A holder collects the acknowledgement of a job that is not here. If this node gave the job away while that holder was
     /// out of reach, the holder does not know who has the job now, and would forget that it is done: it is told to ask
     /// everybody.

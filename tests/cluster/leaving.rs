@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use disque::bus::Message;
-use disque::types::Millis;
+use disque::bus::{Message, Notice};
+use disque::types::{JobId, Millis};
 
 use crate::net::{Net, Place};
 
@@ -273,4 +273,15 @@ fn a_copy_that_a_leaving_node_has_removed_is_not_promised_to_the_producer() {
     net.heal();
     let answer = net.await_answer(0, client, Millis(11_000)).expect("its time is over");
     assert!(answer.starts_with("-NOREPL"), "{answer}");
+}
+
+#[test]
+fn a_confirmation_that_waits_for_the_disk_is_withdrawn_with_its_copy() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 60");
+    let job = JobId::parse(job.as_bytes()).expect("an ID");
+    let confirmation = Message::Notice { job, notice: Notice::GotJob };
+    assert!(!net.nodes[1].engine.is_withdrawn(&confirmation));
+    leave(&mut net, 1).expect("it ends");
+    assert!(net.nodes[1].engine.is_withdrawn(&confirmation));
 }

@@ -156,7 +156,9 @@ impl Server {
                     break;
                 }
                 let HeldMessage { to, message, .. } = held.pop_front().expect("it was just seen");
-                self.bus.send(to, &header, &message, by);
+                if !self.engine.is_withdrawn(&message) {
+                    self.bus.send(to, &header, &message, by);
+                }
             }
         }
     }

@@ -176,7 +176,9 @@ impl World {
         while let Some(log) = &mut self.nodes[node].log
             && let Some(HeldMessage { to, message, only_here, .. }) = log.released()
         {
-            self.send_message(node, to, &message, only_here);
+            if !self.nodes[node].engine.as_ref().is_some_and(|engine| engine.is_withdrawn(&message)) {
+                self.send_message(node, to, &message, only_here);
+            }
         }
         self.flush_written();
         let Some(log) = &mut self.nodes[node].log else { return };
