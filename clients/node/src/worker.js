@@ -106,9 +106,8 @@ export class Worker extends EventEmitter {
   /** Whether the handler did it. */
   async #work(job) {
     this.#held.add(job.id);
-    const ended = new AbortController();
     let result;
-    this.#renew(job, ended.signal);
+    const stopRenewing = this.#renew(job);
     try {
       const handler = async () => (result = await this.#handlers.get(job.queue)(job));
       await this.#around.reduceRight((next, hook) => () => hook(job, next), handler)();
@@ -127,7 +126,7 @@ export class Worker extends EventEmitter {
       await job.nack({ reason });
       return false;
     } finally {
-      ended.abort();
+      stopRenewing();
       this.#held.delete(job.id);
     }
     if (typeof result === 'string' || Buffer.isBuffer(result)) await this.disque.complete(job.id, result, { token: job.token });
@@ -145,19 +144,26 @@ export class Worker extends EventEmitter {
     }
   }
 
-  async #renew(job, signal) {
-    for (let wait = FIRST_RENEWAL; wait > 0; ) {
-      await timer(wait, signal);
-      if (signal.aborted) return;
+  /** Renews the lease of a job until the returned function is called. */
+  #renew(job) {
+    // A plain timer: an AbortController for each job costs more than a short job does.
+    let ended = false;
+    const renew = async () => {
+      let wait;
       try {
         // Half of the lease is left for tries that fail. A job that is delivered once has none.
         wait = (await job.working()) / 2;
       } catch (error) {
-        if (!signal.aborted) this.#tell(error, job);
-        if (error instanceof Refused) return;
-        wait = 1000;
+        if (!ended) this.#tell(error, job);
+        wait = error instanceof Refused ? 0 : 1000;
       }
-    }
+      if (wait > 0 && !ended) next = setTimeout(renew, wait);
+    };
+    let next = setTimeout(renew, FIRST_RENEWAL);
+    return () => {
+      ended = true;
+      clearTimeout(next);
+    };
   }
 
   /** An 'error' event without a listener would end the process. */
