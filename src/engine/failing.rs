@@ -141,8 +141,8 @@ impl Engine {
             self.mark_changed(index, Change::New);
         }
         let name = self.jobs[index].queue;
-        // The queue keeps its name in the table, should this be the last job that refers to it.
-        self.queues.open(name, self.now);
+        // The name must outlive this job, which may be the last one that refers to it.
+        self.queues.retain(name);
         let given_back = failure.dead && self.bury(index, Death::Rejected, Cause::Nack, out) || {
             self.take_out_of_queue(index);
             self.try_again_later(index, Cause::Nack, failure.delay, out)
@@ -150,6 +150,7 @@ impl Engine {
         if given_back {
             self.queues.open(name, self.now).count_nack();
         }
+        self.queues.release(name);
         given_back
     }
 
