@@ -3,6 +3,8 @@ import contextlib, os, random, socket, subprocess, tempfile, time
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 RELEASE = os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "release")
+# They lie below the ephemeral ports, and so do the ports for nodes, 10,000 above.
+PORTS = iter(random.sample(range(10_000, 20_000), 10_000))
 
 
 @contextlib.contextmanager
@@ -104,11 +106,11 @@ class Node(Connection):
 
 
 def free_port():
-    """A port for clients whose port for nodes is free too. Both lie below the ephemeral ports."""
-    while True:
-        port = random.randrange(10_000, 20_000)
+    """A port for clients whose port for nodes is free too, and another one at each call."""
+    for port in PORTS:
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 10_000)):
             return port
+    raise SystemExit("no port is free")
 
 
 def command(*words):
