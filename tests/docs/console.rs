@@ -137,7 +137,9 @@ fn run(dir: &Path, first: u16, has_server: bool, commands: &[String]) -> String 
         .args(["-c", &script])
         .current_dir(dir)
         .env("PATH", format!("{}:{path}", programs.display()))
-        .env("DISQUE_BIN", programs)
+        // There is no build in this folder, so `utils/cluster` must find the programs in PATH.
+        .env("CARGO_TARGET_DIR", dir)
+        .env_remove("DISQUE_BIN")
         .env("CLUSTER_PORT", first.to_string())
         .env("CLUSTER_DIR", dir.join("cluster"))
         // What people see, though this is no terminal.

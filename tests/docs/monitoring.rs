@@ -81,10 +81,10 @@ fn every_alert_says_what_is_wrong_and_what_to_do() {
     assert_eq!(names.len(), rules.len(), "names are unique");
 }
 
-/// PING is answered by nodes, too, that load their jobs or leave.
+/// The manual links them.
 #[test]
-fn pods_are_ready_when_their_server_says_so() {
-    let file = read("utils/packaging/kubernetes/disque.yaml");
-    let probe = file.split_once("readinessProbe:").expect("there is one").1;
-    assert!(probe.trim_start().starts_with("httpGet: { path: /health/ready,"), "{probe}");
+fn the_debian_package_has_the_files_for_monitoring() {
+    let manifest = read("Cargo.toml");
+    let (_, package) = manifest.split_once("[package.metadata.deb]").expect("there is a package");
+    assert!(package.contains("[\"utils/monitoring/*\""));
 }

@@ -1,7 +1,7 @@
 //! Attacks on servers that are configured as the manual shows it. Each test also shows that the same way is open to those who may.
 //!
-//! A node closes a link at its first bad frame, so here each frame needs a handshake. `bus::session_tests` tries 100,000 of each
-//! sort on the code that opens them.
+//! A node closes a link at its first bad frame, so each frame needs a handshake of its own. `DISQUE_ATTACKS=100000` sends so
+//! many frames of each sort, which takes minutes. `bus::session_tests` always tries 100,000 on the code that opens them.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -17,8 +17,6 @@ use crate::hardened::{Hardened, SECRET};
 use crate::support::PATIENCE;
 use crate::tls::{Encrypted, connect_as, file, is_served};
 use crate::tools::{text, wait_until};
-
-const OTHER_SECRET: &str = "fedcba9876543210fedcba9876543210";
 
 fn plain(port: u16) -> TcpStream {
     let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("it listens");
@@ -59,6 +57,29 @@ fn sealed(port: u16, secret: &str, header: &Header, message: &Message<'_>) -> (E
     (link, output.bytes().to_vec())
 }
 
+/// Sends a forged, an altered, a replayed and a reflected frame. The node must close the link at each of them.
+fn send_a_frame_of_each_sort(port: u16, header: &Header, harm: &Message<'_>, round: usize) {
+    let ping = Message::Ping { gossip: Vec::new() };
+
+    let (link, forged) = sealed(port, &format!("{round:032}"), header, harm);
+    last_words(link, &forged);
+
+    // Each byte behind signature and length in turn, each time in another way.
+    let (link, genuine) = sealed(port, SECRET, header, harm);
+    let (mut altered, places) = (genuine.clone(), genuine.len() - 8);
+    altered[8 + round % places] ^= 1 + (round / places % 255) as u8;
+    last_words(link, &altered);
+
+    // From another link, or from the same one.
+    let (link, own) = sealed(port, SECRET, header, &ping);
+    last_words(link, &if round.is_multiple_of(2) { genuine } else { own.repeat(2) });
+
+    let (mut link, frame) = sealed(port, SECRET, header, &ping);
+    link.write_all(&frame).expect("the node reads");
+    let reflected = next_frame(&mut link);
+    last_words(link, &reflected);
+}
+
 #[test]
 fn no_frame_in_the_stolen_name_of_a_member_deletes_a_job() {
     let (node, member) = (Hardened::start(&[]), Hardened::start(&[]));
@@ -72,31 +93,19 @@ fn no_frame_in_the_stolen_name_of_a_member_deletes_a_job() {
         NodeId::parse(text(&member.operator().run("CLUSTER MYID")).as_bytes()).expect("it has a name");
     let header =
         Header { sender, ip: None, port: member.server.port, bus_port: None, leaving: false, features: None };
-    let (delete, ping) =
-        (Message::Notice { job, notice: Notice::DelJob }, Message::Ping { gossip: Vec::new() });
+    let delete = Message::Notice { job, notice: Notice::DelJob };
     let port = node.server.port + 10_000;
 
     let mut unsealed = FrameWriter::new();
     assert!(unsealed.push(&header, &delete, UnixMillis(0)));
     last_words(plain(port), unsealed.bytes());
     last_words(connect_as(port, Some("server"), ALL_VERSIONS), unsealed.bytes());
-    let (link, forged) = sealed(port, OTHER_SECRET, &header, &delete);
-    last_words(link, &forged);
-    let (_, of_another_link) = sealed(port, SECRET, &header, &delete);
-    last_words(sealed(port, SECRET, &header, &delete).0, &of_another_link);
-    let (link, repeated) = sealed(port, SECRET, &header, &ping);
-    last_words(link, &repeated.repeat(2));
-    let (mut link, frame) = sealed(port, SECRET, &header, &ping);
-    link.write_all(&frame).expect("the node reads");
-    let reflected = next_frame(&mut link);
-    last_words(link, &reflected);
-    assert_eq!(operator.info("cluster_links_cut_distrusted"), 6);
-    // Each byte behind signature and length.
-    for at in 8..forged.len() {
-        let (link, mut altered) = sealed(port, SECRET, &header, &delete);
-        altered[at] ^= 1;
-        last_words(link, &altered);
-    }
+    assert_eq!(operator.info("cluster_links_cut_distrusted"), 2);
+    let rounds = std::env::var("DISQUE_ATTACKS")
+        .map_or(200, |rounds| rounds.parse().expect("DISQUE_ATTACKS is a number"));
+    (0..rounds).for_each(|round| send_a_frame_of_each_sort(port, &header, &delete, round));
+    // An altered frame may be refused for its version or its cluster before its seal is looked at.
+    assert!(operator.info("cluster_links_cut_distrusted") >= 2 + 3 * rounds as u64);
     assert_eq!(operator.run("QLEN q"), Value::Int(1));
 
     let (mut link, genuine) = sealed(port, SECRET, &header, &delete);

@@ -81,3 +81,15 @@ fn jobs_leave_no_lines_in_the_log_above_debug() {
     // One line a minute may tell that jobs of a queue expired before anybody had done them.
     assert!(lines() <= before + 1);
 }
+
+#[test]
+fn a_maxmemory_above_what_the_machine_has_is_a_warning_with_both_numbers() {
+    let dir = Scratch::new();
+    let server = launch(dir.path(), |port| {
+        words(&format!("--port {port} --bind 127.0.0.1 --logfile my.log --maxmemory 1000000000000000"))
+    });
+    server.connect().run("PING");
+    let log = fs::read_to_string(dir.path().join("my.log")).expect("it is text");
+    let line = log.lines().find(|line| line.contains("maxmemory is more than")).expect("the server warns");
+    assert!(line.contains("maxmemory=1000000000000000") && line.contains("limit="), "{line}");
+}
