@@ -254,6 +254,16 @@ pub enum Message<'a> {
         /// The jobs.
         jobs: Vec<JobId>,
     },
+    /// "Queue these jobs for your workers": YOURJOBS for a node that has their copies.
+    TakeJobs {
+        /// The jobs, in the order of their queue.
+        jobs: Vec<JobId>,
+    },
+    /// "Send these jobs whole": the answer to TAKEJOBS of a node that has lost its copies.
+    LackJobs {
+        /// The jobs.
+        jobs: Vec<JobId>,
+    },
     /// "How did this job end?"
     AskEnd {
         /// The job.
@@ -447,6 +457,8 @@ impl Message<'_> {
             Message::AskEnd { job } => Message::AskEnd { job: *job },
             Message::Group(word) => Message::Group(word.clone()),
             Message::Commit { jobs } => Message::Commit { jobs: jobs.clone() },
+            Message::TakeJobs { jobs } => Message::TakeJobs { jobs: jobs.clone() },
+            Message::LackJobs { jobs } => Message::LackJobs { jobs: jobs.clone() },
             Message::NeedMatches { queue, filter } => {
                 Message::NeedMatches { queue: queue.clone(), filter: filter.clone() }
             }
@@ -512,6 +524,8 @@ impl Message<'_> {
             | Message::Cancelled { .. }
             | Message::NeedMatches { .. }
             | Message::Commit { .. }
+            | Message::TakeJobs { .. }
+            | Message::LackJobs { .. }
             | Message::Trace { .. }
             | Message::AskEnd { .. } => Some(Features::BATCH.and(Features::SKIPS)),
             Message::Match { .. } => Some(Features::BATCH.and(Features::MATCHES)),
@@ -562,6 +576,8 @@ impl Message<'_> {
             Message::Group(_) => "GROUP",
             Message::NeedMatches { .. } => "NEEDMATCHES",
             Message::Commit { .. } => "COMMIT",
+            Message::TakeJobs { .. } => "TAKEJOBS",
+            Message::LackJobs { .. } => "LACKJOBS",
         }
     }
 }

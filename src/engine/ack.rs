@@ -181,9 +181,7 @@ impl Engine {
         let (id, delivered) = (job.id, job.holders);
         let (nodes_known, digest) = (delivered.len(), self.digest_of(delivered));
         let done = job.flags.contains(JobFlags::DONE);
-        if !done {
-            self.send_successor_ahead(index, nodes, out);
-        }
+        let nodes = if done { nodes } else { nodes.without(self.send_successor_ahead(index, nodes, out)) };
         // First, on the same link: who confirms the acknowledgement knows the result.
         self.tell_trace(nodes, id, out);
         self.tell_all(nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
@@ -204,13 +202,11 @@ impl Engine {
     /// ACKJOB of a job that this node does not know: others may know it, now or when they are back. A leaving node
     /// remembers the acknowledgement as well, until everybody has heard of it: nobody else would.
     fn ack_unknown(&mut self, id: JobId, why: EndReason, out: &mut Effects) {
+        if !id.is_at_least_once() {
+            return self.ack_unknown_once(id, why, out);
+        }
         if self.nodes.is_alone() || self.recently_removed.contains(&id, self.now) {
             return;
-        }
-        if !id.is_at_least_once() {
-            self.tell_trace(self.nodes.members(), id, out);
-            // Nobody will deliver it again, so nothing must be remembered; its holder may forget it sooner.
-            return self.tell_all(self.nodes.members(), id, Notice::DelJob, out);
         }
         // The ID tells the time to live in whole minutes, rounded down.
         let life = Millis::from_secs((u64::from(id.ttl_minutes()) + 1) * 60);
@@ -219,6 +215,20 @@ impl Engine {
             self.jobs[index].flags.insert(JobFlags::DONE);
         }
         self.collect(index, out);
+    }
+
+    /// The same for an at-most-once job. No node will deliver the job again, so this node remembers nothing. The job's dead
+    /// letter may be at any node, and only SETACK says that a worker has done the job.
+    fn ack_unknown_once(&mut self, id: JobId, why: EndReason, out: &mut Effects) {
+        let members = self.nodes.members();
+        let hear_of_success = if why == EndReason::Acknowledged {
+            members.intersection(self.nodes.extended())
+        } else {
+            NodeSet::EMPTY
+        };
+        self.tell_trace(members, id, out);
+        self.tell_all(hear_of_success, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
+        self.tell_all(members.without(hear_of_success), id, Notice::DelJob, out);
     }
 
     /// SETACK: another node knows that the job is acknowledged, and wants to know who else does.

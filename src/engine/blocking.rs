@@ -15,7 +15,6 @@ use super::effect::Effects;
 use super::federation::Need;
 use super::input::ClientId;
 use super::job::QueueId;
-use super::life::Receiver;
 use super::matching::POLL;
 use super::patterns::PatternWait;
 use super::queue::Queue;
@@ -252,9 +251,8 @@ impl Engine {
 
     /// Adds the next job of a queue to the rows, if one may go. The client wants so many more.
     fn hand_out(&mut self, name: QueueId, wanted: u64, lease: Option<Millis>, out: &mut Effects) -> bool {
-        let to = Receiver::Worker { lease };
-        let is_handed_out = self.deliver(name, to, out)
-            || (self.frees_a_job(name, wanted, out) && self.deliver(name, to, out));
+        let is_handed_out = self.deliver(name, lease, out)
+            || (self.frees_a_job(name, wanted, out) && self.deliver(name, lease, out));
         if !is_handed_out {
             return false;
         }

@@ -187,7 +187,10 @@ impl Demand {
     /// soon, unless a client waits for nothing but an answer.
     pub(super) fn called(&mut self, wanted: u32, jobs: u32, is_poll: bool, now: UnixMillis) -> u32 {
         self.offered = self.offered.saturating_sub(wanted);
-        self.repeats = 0;
+        // A call for jobs that are long gone must not make a node that seeks jobs repeat itself sooner.
+        if jobs > 0 {
+            self.repeats = 0;
+        }
         let staying = if is_poll { 0 } else { self.taken.within(TURN, now) };
         wanted.min(jobs.saturating_sub(staying))
     }

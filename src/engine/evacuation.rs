@@ -55,8 +55,16 @@ pub(super) struct Evacuation {
     under_way: VecDeque<UnderWay>,
     /// Since when, until the node is empty for the first time.
     begun: Option<UnixMillis>,
-    /// The nodes that got jobs since this process started. Holders out of reach still look for those jobs here.
-    given_to: NodeSet,
+    given: Given,
+}
+
+/// What this node has given away since its process started. Holders that were out of reach still look for those jobs here.
+#[derive(Clone, Copy, Debug, Default)]
+struct Given {
+    /// The nodes that got jobs.
+    to: NodeSet,
+    /// When the youngest of the jobs was created.
+    youngest: UnixMillis,
 }
 
 impl Evacuation {
@@ -67,7 +75,7 @@ impl Evacuation {
 
     /// This node does not leave any more. What it gave away stays where it is.
     pub(super) fn stop(&mut self) {
-        *self = Evacuation { given_to: self.given_to, ..Evacuation::default() };
+        *self = Evacuation { given: self.given, ..Evacuation::default() };
     }
 
     /// How many more jobs and bytes may be sent.
@@ -86,7 +94,7 @@ impl Engine {
             starts_at,
             cursor: Some(0),
             begun: Some(now),
-            given_to: self.evacuation.given_to,
+            given: self.evacuation.given,
             ..Evacuation::default()
         };
         self.work_by(starts_at);
@@ -182,7 +190,9 @@ impl Engine {
         if !job.holders.intersection(self.nodes.those_of_rc1()).is_empty() {
             return wanted;
         }
-        wanted.min(self.possible_holders(index).len()).max(1)
+        // A node that restarts takes jobs again in a moment, or it is suspected and counts no longer.
+        let expected_back = self.nodes.reachable().without(self.takers());
+        wanted.min(self.possible_holders(index).union(expected_back).len()).max(1)
     }
 
     fn copies_elsewhere(&self, index: JobIndex) -> u32 {
@@ -253,8 +263,19 @@ impl Engine {
             // Another holder may leave next, and must not take this node for one that keeps the job.
             let told = holders.intersection(self.nodes.extended());
             self.send_all(told, &Message::Holders { job: id, nodes: Vec::new().into() }, out);
+            let Given { to, youngest } = self.evacuation.given;
+            let youngest = youngest.max(self.jobs[index].ctime.millis());
+            self.evacuation.given = Given { to: to.union(holders), youngest };
             self.drop_record(index);
-            self.evacuation.given_to = self.evacuation.given_to.union(holders);
+        }
+    }
+
+    /// A job has come that this node may have given away before. The sender may not know who took the job then, so all takers
+    /// count as possible holders, and hear of the acknowledgement.
+    pub(super) fn recall_takers(&mut self, index: JobIndex) {
+        let (given, job) = (self.evacuation.given, &mut self.jobs[index]);
+        if !given.to.is_empty() && job.ctime.millis() <= given.youngest && !job.is_at_most_once() {
+            job.holders = job.holders.union(given.to.intersection(self.nodes.members()));
         }
     }
 
@@ -262,7 +283,7 @@ impl Engine {
     /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
     pub fn is_withdrawn(&self, message: &Message<'_>) -> bool {
         let confirmed = match message {
-            _ if self.evacuation.given_to.is_empty() => &[],
+            _ if self.evacuation.given.to.is_empty() => &[],
             Message::Notice { job, notice: Notice::GotJob } => std::slice::from_ref(job),
             Message::GotJobs { jobs } => jobs.as_slice(),
             _ => &[],
@@ -274,10 +295,10 @@ impl Engine {
     /// out of reach, the holder does not know who has the job now, and would forget that it is done: it is told to ask
     /// everybody.
     pub(super) fn name_possible_takers(&mut self, holder: NodeIndex, id: JobId, out: &mut Effects) {
-        let may_have_left = self.nodes.is_leaving() || !self.evacuation.given_to.is_empty();
+        let may_have_left = self.nodes.is_leaving() || !self.evacuation.given.to.is_empty();
         if may_have_left && self.nodes.extended().contains(holder) {
             // The node that took the job may be out of reach by now.
-            let earlier = self.evacuation.given_to.intersection(self.nodes.members());
+            let earlier = self.evacuation.given.to.intersection(self.nodes.members());
             let takers = self.takers().union(earlier).without(NodeSet::only(holder));
             let nodes = takers.iter().map(|node| self.nodes.id(node)).collect::<Vec<_>>().into();
             self.send(holder, Outgoing::Other(Box::new(Message::Holders { job: id, nodes })), out);

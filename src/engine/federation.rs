@@ -2,17 +2,18 @@
 //! they know no meeting points (`matching.rs`): all of them rarely, those that lately had jobs often. Nodes of version
 //! 0.1.0 ask in the same way. They are told by HAVEJOBS when there are jobs after all, and ask again at once.
 //!
-//! A node that gives a job away stays one of its holders, and the one that takes it becomes one.
+//! A node that gives a job away stays one of its holders, and the one that takes it becomes one. A node that has a copy
+//! already gets only the job's ID: TAKEJOBS.
 
 use super::Engine;
 use super::demand::Demand;
 use super::effect::{Effects, Outgoing};
 use super::job::{Job, JobFlags, JobIndex, QueueId};
-use super::life::{Cause, Receiver};
+use super::life::Cause;
 use super::queue::Taker;
 use super::request::JobState;
-use crate::bus::{MAX_JOBS, Message, Notice};
-use crate::types::{JobImage, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::bus::{Features, MAX_JOBS, Message, Notice};
+use crate::types::{JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many jobs are asked for when it is not known how fast they are consumed, and at least.
 const FEWEST_WANTED: u64 = 5;
@@ -349,17 +350,18 @@ impl Engine {
             return;
         }
         let mark = out.images_mark();
-        for _ in 0..count {
-            if !self.deliver(name, Receiver::Node(to), out) {
-                break;
-            }
-            let now = self.now;
-            self.queues.open(name, now).traffic_mut(now).demand.moved.went += 1;
-            self.meeting_points.totals.went += 1;
+        let (ids, images) = self.deliver_to_node(name, to, count, out);
+        let (now, went) = (self.now, (ids.len() + images) as u64);
+        self.queues.open(name, now).traffic_mut(now).demand.moved.went += went;
+        self.meeting_points.totals.went += went;
+        if !ids.is_empty() {
+            self.meeting_points.totals.messages += 1;
+            self.send(to, Outgoing::Other(Box::new(Message::TakeJobs { jobs: ids })), out);
         }
-        let images = out.images_since(mark);
-        self.meeting_points.totals.messages += 1;
-        self.send(to, Outgoing::YourJobs { images }, out);
+        if images > 0 {
+            self.meeting_points.totals.messages += 1;
+            self.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
+        }
     }
 
     /// HAVEJOBS: jobs wait at another node that was asked in vain.
@@ -384,6 +386,44 @@ impl Engine {
         }
     }
 
+    /// TAKEJOBS: jobs for the consumers here, of which this node has confirmed copies.
+    pub(super) fn take_jobs(&mut self, sender: NodeIndex, jobs: &[JobId], out: &mut Effects) {
+        let mut lacking = Vec::new();
+        for id in jobs.iter().copied() {
+            match self.jobs.find(&id) {
+                Some(index) if self.is_purged(&self.jobs[index]) => self.refuse_purged(sender, id, out),
+                Some(index) => _ = self.queue_import(sender, index, out),
+                None if self.recently_removed.contains(&id, self.now) => {
+                    self.answer_for_the_gone(sender, id, out)
+                }
+                None => lacking.push(id),
+            }
+        }
+        if !lacking.is_empty() && self.nodes.those_with(Features::SKIPS).contains(sender) {
+            self.send(sender, Outgoing::Other(Box::new(Message::LackJobs { jobs: lacking })), out);
+        }
+    }
+
+    /// LACKJOBS: a node that was handed these jobs by their IDs has no copies of them.
+    pub(super) fn lack_jobs(&mut self, sender: NodeIndex, jobs: &[JobId], out: &mut Effects) {
+        for id in jobs {
+            let Some(index) = self.jobs.find(id) else { continue };
+            let job = &self.jobs[index];
+            let is_busy = job.is_in_flight()
+                || job.flags.contains(JobFlags::HELD)
+                || job.flags.contains(JobFlags::PARKED);
+            if job.state == JobState::Active
+                && !is_busy
+                && !job.is_at_most_once()
+                && self.takers_of(index).contains(sender)
+            {
+                let mark = out.images_mark();
+                self.deliver_out_of_turn(index, sender, out);
+                self.send(sender, Outgoing::YourJobs { images: out.images_since(mark) }, out);
+            }
+        }
+    }
+
     fn import(&mut self, sender: NodeIndex, image: JobImage<'_>, out: &mut Effects) {
         let id = image.id;
         if image.expires_at <= self.now {
@@ -399,6 +439,7 @@ impl Engine {
             }
             None => {
                 let index = self.take_copy(image, None);
+                self.recall_takers(index);
                 self.wake_in_time(index);
                 self.jobs[index].confirmed.insert(sender);
                 tracing::debug!(job = %id, "imported");
@@ -406,17 +447,21 @@ impl Engine {
             }
             Some(index) => {
                 self.learn_holders(index, &image.nodes, out);
-                // Acknowledged is final.
-                if self.jobs[index].state == JobState::Acked {
-                    return self.tell_of_ack(sender, index, out);
-                }
                 index
             }
         };
-        self.queue_import(sender, index, out);
+        if self.queue_import(sender, index, out) {
+            self.announce_holder(index, sender, out);
+        }
     }
 
-    fn queue_import(&mut self, sender: NodeIndex, index: JobIndex, out: &mut Effects) {
+    /// Queues a job that another node has handed over. False if the job is queued, with a worker, or over.
+    fn queue_import(&mut self, sender: NodeIndex, index: JobIndex, out: &mut Effects) -> bool {
+        // Acknowledged is final.
+        if self.jobs[index].state == JobState::Acked {
+            self.tell_of_ack(sender, index, out);
+            return false;
+        }
         let job = &mut self.jobs[index];
         if job.is_at_most_once() {
             // It has forgotten it, and names itself still.
@@ -426,12 +471,13 @@ impl Engine {
             job.holders.insert(sender);
         }
         if job.state == JobState::WaitReplication || job.state == JobState::Queued {
-            return;
+            return false;
         }
         if job.is_leased(self.now) {
             // A worker here has it; the sender did not know.
             let id = job.id;
-            return self.tell(sender, id, Notice::Working, out);
+            self.tell(sender, id, Notice::Working, out);
+            return false;
         }
         // It only changes its queue: nothing to announce.
         job.flags.remove(JobFlags::ANNOUNCED);
@@ -440,7 +486,7 @@ impl Engine {
             self.jobs[index].flags.remove(JobFlags::PARKED);
         }
         if !self.queue(index, Cause::Moved, out) {
-            return;
+            return false;
         }
         let (name, created) = (self.jobs[index].queue, self.jobs[index].ctime.millis());
         let now = self.now;
@@ -451,7 +497,7 @@ impl Engine {
             self.meeting_points.note_fetch(took);
         }
         self.meeting_points.totals.came += 1;
-        self.announce_holder(index, sender, out);
+        true
     }
 
     /// Tells the other holders that this node is one now, so that acknowledgements and warnings reach it too. RC1 understands

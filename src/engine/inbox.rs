@@ -51,6 +51,8 @@ impl Engine {
             Message::Notice { job, notice } => self.notice(sender, job, notice, out),
             Message::NeedJobs { queue, count } => self.need_jobs(sender, &queue, count, out),
             Message::YourJobs { jobs } => self.your_jobs(sender, jobs, out),
+            Message::TakeJobs { jobs } => self.take_jobs(sender, &jobs, out),
+            Message::LackJobs { jobs } => self.lack_jobs(sender, &jobs, out),
             Message::Pause { queue, input, output } => self.pause_message(&queue, input, output),
             Message::Holders { job, nodes } => self.holders(sender, job, &nodes, out),
             Message::HaveJobs { queue } => self.have_jobs(sender, &queue, out),

@@ -75,6 +75,16 @@ const _: () = assert!(size_of::<Job>() == 120);
 const _: () = assert!(size_of::<Option<Job>>() == 120);
 
 impl Job {
+    /// Whether an image of this job would tell another node nothing new: that node has a copy, and the job has got no further
+    /// holders. An at-most-once job always travels whole, since its sender forgets it. So does a job whose time has run
+    /// out before: the other node may have lost its copy, and have no link to say so.
+    pub(super) fn is_known_in_full_at(&self, node: NodeIndex) -> bool {
+        self.confirmed.contains(node)
+            && self.holders.len() <= u32::from(self.replicate)
+            && !self.is_at_most_once()
+            && self.additional_deliveries == 0
+    }
+
     /// The ticket of a job that waits in no queue.
     pub(crate) const NO_TICKET: u32 = 0;
 

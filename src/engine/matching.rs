@@ -139,26 +139,33 @@ impl Engine {
             Say::Withdraw(jobs) => Matching::Withdraw { jobs },
             Say::Offer(jobs) => Matching::Offer { jobs },
         };
-        let places = self.meeting_points(name, rank);
-        for place in &places {
-            self.say_about(*place, name, word, out);
+        let home = self.meeting_point(name);
+        for place in home.into_iter().chain(self.further_place(name, rank)) {
+            self.say_about(place, name, word, out);
         }
         let now = self.now;
         if let Some(queue) = self.queues.queue_mut(name) {
-            queue.traffic_mut(now).demand.told = places.first().copied();
+            queue.traffic_mut(now).demand.told = home;
         }
     }
 
-    /// The home of a queue's name, and with a rank the node at that place of the order too.
-    pub(super) fn meeting_points(&self, name: QueueId, rank: usize) -> Vec<NodeId> {
+    /// The nodes that can be meeting points.
+    fn possible_places(&self) -> NodeSet {
         let (others, myself) = self.meeting_points.able;
-        let nodes = if myself { others.union(NodeSet::only(NodeIndex::MYSELF)) } else { others };
+        if myself { self.meeting_points.side() } else { others }
+    }
+
+    /// The home of a queue's name. A leaving node that reaches nobody knows none.
+    pub(super) fn meeting_point(&self, name: QueueId) -> Option<NodeId> {
         let name = PlaceName::of_queue(self.queues.name(name));
-        if rank == 0 || nodes.len() < 2 {
-            return self.home_of(name, nodes).map(|node| self.nodes.id(node)).into_iter().collect();
-        }
-        let order = self.homes_of(name, nodes);
-        vec![self.nodes.id(order[0]), self.nodes.id(order[1 + (rank - 1) % (order.len() - 1)])]
+        self.home_of(name, self.possible_places()).map(|node| self.nodes.id(node))
+    }
+
+    /// The node that hears a word too when it is repeated for the nth time: all others in turn, in the order of the name.
+    fn further_place(&self, name: QueueId, nth: usize) -> Option<NodeId> {
+        let nodes = Some(self.possible_places()).filter(|nodes| nth > 0 && nodes.len() > 1)?;
+        let order = self.homes_of(PlaceName::of_queue(self.queues.name(name)), nodes);
+        Some(self.nodes.id(order[1 + (nth - 1) % (order.len() - 1)]))
     }
 
     /// Says something about a queue to a node, which may be this one. False if it cannot be reached.
@@ -306,7 +313,7 @@ impl Engine {
             return;
         }
         let name = job.queue;
-        let place = self.meeting_points(name, 0).first().copied();
+        let place = self.meeting_point(name);
         let queue = self.queues.open(name, now);
         let waiting = queue.len() as u32;
         if place != Some(self.nodes.me())
@@ -325,7 +332,7 @@ impl Engine {
         if !job.flags.contains(JobFlags::OFFERED) {
             return NodeSet::EMPTY;
         }
-        let place = self.meeting_points(job.queue, 0).first().and_then(|id| self.nodes.find_member(id));
+        let place = self.meeting_point(job.queue).and_then(|id| self.nodes.find_member(&id));
         place.map_or(NodeSet::EMPTY, NodeSet::only)
     }
 
@@ -359,7 +366,7 @@ impl Engine {
         let (me, job) = (self.nodes.me(), &mut self.jobs[index]);
         job.flags.remove(JobFlags::OFFERED);
         let name = job.queue;
-        if self.meeting_points(name, 0).first() == Some(&me) {
+        if self.meeting_point(name) == Some(me) {
             let (now, sender) = (self.now, self.nodes.id(sender));
             self.queues.open(name, now).traffic_mut(now).demand.desk.offer_more(sender, now);
             self.bring_together(name, out);
@@ -376,7 +383,7 @@ impl Engine {
     pub(super) fn poll_next(&mut self, key: WaiterKey, out: &mut Effects) {
         while let Some(name) = self.waiters.next_poll(key) {
             let now = self.now;
-            let Some(place) = self.meeting_points(name, 0).first().copied() else { continue };
+            let Some(place) = self.meeting_point(name) else { continue };
             let queue = self.queues.queue_mut(name).expect("a queue with waiting clients stays");
             if queue.open_votes() > 0 {
                 // A job of this node may be the client's in a moment.
@@ -457,7 +464,7 @@ impl Engine {
                 continue;
             }
             let told = queue.traffic.as_ref().and_then(|traffic| traffic.demand.told);
-            if told.is_none() || told != self.meeting_points(name, 0).first().copied() {
+            if told.is_none() || told != self.meeting_point(name) {
                 let now = self.now;
                 let queue = self.queues.queue_mut(name).expect("it was found above");
                 queue.traffic_mut(now).demand.begin_anew();

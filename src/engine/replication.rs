@@ -16,7 +16,8 @@ use super::persist::{Change, Hold};
 use super::reply::Refusal;
 use super::request::{JobState, Replication};
 use crate::bus::{Features, Notice};
-use crate::types::{JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::extras::DEAD_LETTER;
+use crate::types::{EndReason, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// How long after the last try more nodes are asked, or the silent ones again.
 const NEXT_TRY: Millis = Millis(50);
@@ -79,7 +80,10 @@ impl Engine {
     /// What is known of a job that waits so long for its copies.
     pub(super) fn waiting(&self, then: Then, timeout: Millis, fewest: u16) -> Waiting {
         let deadline = if timeout == Millis(0) { UnixMillis::NEVER } else { self.now + timeout };
-        Waiting { then, deadline, fewest: u32::from(fewest), settles_at: self.now + SETTLING }
+        // A holder that can be reached gives up the job for its dead letter, so the letter must not do without that copy.
+        let is_letter = matches!(then, Then::End(_, EndReason::Dead));
+        let settles_at = if is_letter { UnixMillis::NEVER } else { self.now + SETTLING };
+        Waiting { then, deadline, fewest: u32::from(fewest), settles_at }
     }
 
     /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
@@ -468,6 +472,7 @@ impl Engine {
             }
             None => {
                 let index = self.keep_copy(image, name);
+                self.recall_takers(index);
                 if !id.is_from(&self.nodes.id(sender)) {
                     // The creator tells all holders whom it chose; one that makes copies later may not reach all.
                     let others = self.jobs[index].holders.without(NodeSet::only(sender));
@@ -492,8 +497,12 @@ impl Engine {
     /// Whether copies of such jobs are kept here.
     #[inline]
     pub(super) fn takes_copies(&self, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+        // A dead letter takes the place of its job, and so needs no more memory.
+        let level = self.memory_level();
+        let has_room = level < MemoryLevel::High
+            || (level == MemoryLevel::High && image.extras.get(DEAD_LETTER).is_some());
         !self.disk_fails
-            && self.memory_level() < MemoryLevel::High
+            && has_room
             && !self.nodes.is_leaving()
             && image.expires_at > self.now
             && !self.policy_by_name(name, &image.queue).pause.input

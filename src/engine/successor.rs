@@ -59,14 +59,20 @@ impl Engine {
     }
 
     /// These nodes are about to hear that the job is over. A holder that was away gets the successor first, on the same link, so
-    /// that the holder trades one copy for the other.
+    /// that the holder trades one copy for the other. Returns the nodes that cannot be sent the successor yet, and must keep the job.
     #[cold]
-    pub(super) fn send_successor_ahead(&mut self, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+    pub(super) fn send_successor_ahead(
+        &mut self,
+        index: JobIndex,
+        nodes: NodeSet,
+        out: &mut Effects,
+    ) -> NodeSet {
+        let mut unserved = NodeSet::EMPTY;
         let job = &self.jobs[index];
         let (id, is_repeated, nodes) =
             (job.id, job.flags.tries() > 0, nodes.intersection(self.nodes.linked()));
         if nodes.is_empty() || job.is_at_most_once() || job.is_dummy() {
-            return;
+            return unserved;
         }
         for why in [Derivation::DeadLetter, Derivation::Move] {
             let Some(next) = self.jobs.find(&successor_of(&id, why)) else { continue };
@@ -77,8 +83,10 @@ impl Engine {
                 successor.confirmed = successor.confirmed.without(nodes);
                 let missing = u32::from(successor.replicate).saturating_sub(successor.holders.len());
                 self.copy_to_more(next, missing, out);
+                unserved = nodes.without(self.takers_of(next));
             }
         }
+        unserved
     }
 
     /// If another job has taken the place of this one, ends it, or waits for the other one's copies. False if there is none.

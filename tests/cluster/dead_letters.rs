@@ -191,3 +191,68 @@ fn a_job_can_be_given_up_before_its_queue_exists() {
     bury(&mut net, 0, &job);
     assert_eq!(waiting(&mut net, "q.dead").len(), 1);
 }
+
+#[test]
+fn success_withdraws_the_letter_of_an_at_most_once_job_at_another_node() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
+    assert_eq!(net.take(0, "q"), Some(job.clone()));
+    bury(&mut net, 0, &job);
+    net.say(1, &format!("ACKJOB {job}"));
+    net.run(Millis(100));
+    assert_eq!(net.jobs(), 0);
+}
+
+#[test]
+fn a_holder_that_is_short_of_memory_trades_the_job_for_its_letter() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    net.set_short_of_memory(1, true);
+    bury(&mut net, 0, &job);
+    net.run(Millis(3000));
+    let letter = net.take(0, "q.dead").expect("the letter has its copies");
+    assert_eq!((net.holders(&job), net.holders(&letter)), (0, 2));
+}
+
+#[test]
+fn a_job_keeps_its_copies_while_a_holder_refuses_the_letter() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    net.say(1, "PAUSE q.dead in");
+    bury(&mut net, 0, &job);
+    net.run(Millis(3000));
+    assert_eq!(net.holders(&job), 2);
+    net.say(1, "PAUSE q.dead none");
+    net.run(Millis(3000));
+    let letter = net.take(0, "q.dead").expect("the letter has its copies");
+    assert_eq!((net.holders(&job), net.holders(&letter)), (0, 2));
+}
+
+#[test]
+fn a_nack_that_does_nothing_makes_no_queue() {
+    let mut net = Net::of(1);
+    let job = net.add_job(0, "ADDJOB q hello 0 RETRY 0");
+    assert_eq!(net.take(0, "q"), Some(job.clone()));
+    net.run(Millis(301_000));
+    assert_eq!(net.say(0, &format!("NACK {job}")), ":0");
+    assert_eq!(net.say(0, "QSTAT q"), net.say(0, "QSTAT never-used"));
+}
+
+/// On a new link a node says only after a round trip that it understands what comes with a letter.
+#[test]
+fn a_holder_behind_a_new_link_keeps_the_job_until_it_can_get_the_letter() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    let holder = net.nodes[1].engine.me();
+    net.cut_link(0, 1);
+    net.run(Millis(20_000));
+    net.heal();
+    net.run_until(Millis(30_000), |net| net.line(0, holder).connected).expect("the link comes up");
+    net.tell(0, &format!("NACK {job} DEAD"));
+    for _ in 0..100 {
+        net.run(Millis(1));
+        let [_, active, queued, _] = net.nodes[1].engine.job_counts();
+        assert!(active + queued > 0, "the holder has neither the job nor its letter");
+    }
+    assert_eq!(net.holders(&job), 0);
+}

@@ -285,3 +285,38 @@ fn a_confirmation_that_waits_for_the_disk_is_withdrawn_with_its_copy() {
     leave(&mut net, 1).expect("it ends");
     assert!(net.nodes[1].engine.is_withdrawn(&confirmation));
 }
+
+#[test]
+fn a_leaving_node_waits_for_a_node_that_restarts() {
+    let mut net = Net::cluster(3);
+    net.kill(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
+    net.run(Millis(3000));
+    assert!(net.show(0, &job, "state").is_some(), "one copy elsewhere is not enough");
+    let back = net.restart(2);
+    leave(&mut net, 0).expect("it ends");
+    assert!(net.show(1, &job, "state").is_some() && net.show(back, &job, "state").is_some());
+}
+
+#[test]
+fn a_job_that_comes_back_to_a_node_that_left_is_acknowledged_at_its_taker() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 600");
+    net.run(Millis(50));
+    assert_eq!(net.take(1, "q"), Some(job.clone()));
+    // Node 1 does not hear that node 2 takes the copy of node 0.
+    net.cut(0, 1);
+    net.cut(1, 2);
+    net.run(Millis(30_000));
+    leave(&mut net, 0).expect("it ends");
+    assert_eq!(net.say(0, "CLUSTER LEAVING no"), "+OK");
+    net.heal();
+    net.cut(1, 2);
+    assert_eq!(net.say(1, &format!("NACK {job}")), ":1");
+    let worker = net.tell(0, "GETJOB FROM q");
+    net.await_answer(0, worker, Millis(60_000)).expect("the job comes back");
+    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    net.run(Millis(1000));
+    assert_eq!(net.holders(&job), 0);
+}

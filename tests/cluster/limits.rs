@@ -57,13 +57,13 @@ impl Crew {
     }
 }
 
-/// Three nodes, a queue with this policy, and so many jobs at each node.
-fn limited(policy: &str, jobs: usize) -> Net {
-    let mut net = Net::cluster(3);
+/// A cluster, a queue with this policy, and so many jobs at each node.
+fn limited(nodes: usize, policy: &str, jobs: usize) -> Net {
+    let mut net = Net::cluster(nodes);
     net.run(Millis(30_000));
     net.say(1, &format!("QCONF SET q {policy}"));
     net.run(Millis(100));
-    for place in 0..3 {
+    for place in 0..nodes {
         for _ in 0..jobs {
             net.add_job(place, "ADDJOB q hello 1000 REPLICATE 1 RETRY 600");
         }
@@ -73,7 +73,7 @@ fn limited(policy: &str, jobs: usize) -> Net {
 
 #[test]
 fn workers_at_all_nodes_share_the_rate() {
-    let mut net = limited("rate 100/s", 400);
+    let mut net = limited(3, "rate 100/s", 400);
     let mut crew = Crew::new(&mut net, &[0, 1, 2], 4, Millis(20));
     crew.run(&mut net, Millis(10_000));
     assert!(crew.most_within(Millis(1000)) <= 112, "{} in a second", crew.most_within(Millis(1000)));
@@ -83,7 +83,7 @@ fn workers_at_all_nodes_share_the_rate() {
 #[test]
 fn workers_at_one_node_can_use_the_whole_limit() {
     for place in 0..3 {
-        let mut net = limited("in-flight 5", 200);
+        let mut net = limited(3, "in-flight 5", 200);
         let mut crew = Crew::new(&mut net, &[place], 20, Millis(200));
         crew.run(&mut net, Millis(10_000));
         assert_eq!(crew.most_in_flight, 5);
@@ -94,7 +94,7 @@ fn workers_at_one_node_can_use_the_whole_limit() {
 
 #[test]
 fn a_cut_and_its_end_exceed_no_limit() {
-    let mut net = limited("rate 10/s", 400);
+    let mut net = limited(3, "rate 10/s", 400);
     let mut crew = Crew::new(&mut net, &[0, 1, 2], 1, Millis(20));
     crew.run(&mut net, Millis(2000));
     for other in [1, 2] {
@@ -112,9 +112,21 @@ fn a_cut_and_its_end_exceed_no_limit() {
 #[test]
 fn a_node_that_reaches_both_sides_of_a_cut_counts_for_one_of_them() {
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
-        let mut net = limited("rate 10/s", 400);
+        let mut net = limited(3, "rate 10/s", 400);
         let mut crew = Crew::new(&mut net, &[0, 1, 2], 1, Millis(20));
         net.cut(one, other);
+        crew.run(&mut net, Millis(60_000));
+        let most = crew.most_within(Millis(10_000));
+        assert!(most <= 104, "{most} jobs in ten seconds");
+    }
+}
+
+#[test]
+fn a_node_that_reaches_a_failing_home_counts_for_that_home_only() {
+    for failing in 0..5 {
+        let mut net = limited(5, "rate 10/s", 200);
+        let mut crew = Crew::new(&mut net, &[0, 1, 2, 3, 4], 1, Millis(20));
+        (1..=3).for_each(|other| net.cut(failing, (failing + other) % 5));
         crew.run(&mut net, Millis(60_000));
         let most = crew.most_within(Millis(10_000));
         assert!(most <= 104, "{most} jobs in ten seconds");

@@ -174,3 +174,32 @@ fn a_worker_whose_node_was_alone_for_a_while_gets_jobs_from_others_again() {
     let job = net.add_job(1, "ADDJOB q hello 1000 REPLICATE 1");
     assert!(net.await_answer(0, worker, Millis(1000)).is_some_and(|answer| answer.contains(&job)));
 }
+
+#[test]
+fn a_body_does_not_travel_again_to_a_node_that_has_its_copy() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, &format!("ADDJOB q {} 1000 REPLICATE 3 RETRY 600", "x".repeat(50_000)));
+    net.run(Millis(50));
+    let (_, before) = net.traffic();
+    assert_eq!(net.take(1, "q"), Some(job));
+    assert!(net.traffic().1 - before < 10_000);
+}
+
+#[test]
+fn a_node_that_has_lost_its_copy_gets_the_whole_job() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 600");
+    assert_eq!(net.say(1, &format!("DELJOB {job}")), ":1");
+    let worker = net.tell(1, "GETJOB FROM q");
+    let answer = net.await_answer(1, worker, Millis(50)).expect("it takes a few round trips more");
+    assert_eq!(job_in(&answer), Some(job));
+}
+
+#[test]
+fn a_poll_gets_a_job_whose_copy_its_node_has_lost() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 600");
+    assert_eq!(net.say(1, &format!("DELJOB {job}")), ":1");
+    net.run(Millis(50));
+    assert_eq!(net.take(1, "q"), Some(job));
+}

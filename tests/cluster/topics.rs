@@ -44,7 +44,11 @@ fn each_bound_queue_gets_each_job_once_and_the_body_travels_once_to_each_node() 
     }
     net.run(Millis(100));
     let sent = |name: &str| net.delivered.get(name).unwrap_or(&0) - before.get(name).unwrap_or(&0);
-    assert_eq!((sent("REPLJOB"), sent("YOURJOBS")), (20, 0), "two copies of each parent, and nothing else");
+    assert_eq!(
+        (sent("REPLJOB"), sent("YOURJOBS") + sent("TAKEJOBS")),
+        (20, 0),
+        "two copies of each parent, and nothing else"
+    );
     let job = net.say(0, "QPEEK a 1");
     let job = crate::talk::job_in(&job).expect("a job");
     assert_eq!(net.holders(&job), 3);

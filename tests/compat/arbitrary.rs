@@ -151,6 +151,8 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
             .prop_map(|((question, whole), jobs)| Message::Kept { question, whole, jobs }),
         1 => repl_jobs,
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::Commit { jobs }),
+        1 => vec(job_id(), 0..5).prop_map(|jobs| Message::TakeJobs { jobs }),
+        1 => vec(job_id(), 0..5).prop_map(|jobs| Message::LackJobs { jobs }),
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::GotJobs { jobs }),
     ]
 }

@@ -93,6 +93,8 @@ pub fn assert_sound(frame_bytes: &[u8]) {
                 | Message::OrderDone { .. }
                 | Message::Group(_)
                 | Message::Commit { .. }
+                | Message::TakeJobs { .. }
+                | Message::LackJobs { .. }
                 | Message::NeedMatches { .. }
         );
         if !is_ours {

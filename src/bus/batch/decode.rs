@@ -164,6 +164,8 @@ impl<'a> Input<'a> {
             kind::FIGURES => self.figures()?,
             kind::CANCELLED => Message::Cancelled { jobs: self.job_ids() },
             kind::COMMIT => Message::Commit { jobs: self.job_ids() },
+            kind::TAKEJOBS => Message::TakeJobs { jobs: self.job_ids() },
+            kind::LACKJOBS => Message::LackJobs { jobs: self.job_ids() },
             kind::REPLJOBS => Message::ReplJobs { first: Box::new(self.job()?), others: self.siblings()? },
             kind::ASKKEPT => self.ask_kept()?,
             kind::KEPT => {

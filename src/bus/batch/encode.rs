@@ -104,6 +104,8 @@ fn encode_about_queues(message: &Message<'_>, peer: Features, now: UnixMillis, o
         }),
         Message::Cancelled { jobs } => put_job_ids(kind::CANCELLED, jobs, out),
         Message::Commit { jobs } => put_job_ids(kind::COMMIT, jobs, out),
+        Message::TakeJobs { jobs } => put_job_ids(kind::TAKEJOBS, jobs, out),
+        Message::LackJobs { jobs } => put_job_ids(kind::LACKJOBS, jobs, out),
         Message::Policies { rows } => put_with_length(kind::POLICIES, out, |out| {
             rows.iter().for_each(|row| put_policy(row, out));
         }),

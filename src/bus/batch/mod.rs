@@ -42,6 +42,8 @@
 //! | 50 GROUP     |                              | 1 byte: which word, and what the table below says     |
 //! | 51 NEEDMATCHES |                            | queue and filter: names                               |
 //! | 52 COMMIT    |                              | job IDs                                               |
+//! | 53 TAKEJOBS  |                              | job IDs                                               |
+//! | 54 LACKJOBS  |                              | job IDs                                               |
 //! | 64 ASKPIECE  |                              | question: number, cursor: number, nothing else or a search |
 //! | 65 PIECE     |                              | question, next cursor, jobs found: numbers; number of queues, queues in numbers; number of jobs, each with the time by which it is sorted, the length of its body, and the job |
 //! | 66 ORDER     |                              | number of the order, 1 byte: 1 if the jobs end, a search |

@@ -293,6 +293,11 @@ impl Cluster {
         members.iter().filter(|node| self.table[*node].pfail)
     }
 
+    /// The suspects, and behind them the members that are taken for failing.
+    pub(in crate::engine) fn out_of_reach(&self) -> impl Iterator<Item = NodeIndex> {
+        self.suspects().chain(self.table.members().iter().filter(|node| self.table[*node].fail))
+    }
+
     /// This node, and the members whose last word about a suspect was that they cannot reach it either.
     pub(in crate::engine) fn cut_off_from(&self, suspect: NodeIndex) -> NodeSet {
         let reporters = self.table[suspect].reports.iter().map(|(reporter, _)| NodeSet::only(*reporter));

@@ -395,11 +395,11 @@ impl Cluster {
 
     /// What this node thinks of some others.
     ///
-    /// Draws as RC1 does, with two differences: suspects are always mentioned, which finds a majority sooner, and
-    /// nodes that are suspected need no link to be mentioned.
+    /// Draws as RC1 does, with two differences: nodes out of reach are always mentioned, and need no link for it. That finds
+    /// a majority sooner, and tells each side of a cut which nodes belong to it.
     fn gossip(&mut self, turn: &mut Turn<'_>) -> Vec<Gossip> {
         let mut chosen = NodeSet::EMPTY;
-        self.suspects().take(MAX_SUSPECTS).for_each(|node| chosen.insert(node));
+        self.out_of_reach().take(MAX_SUSPECTS).for_each(|node| chosen.insert(node));
         let total = self.known();
         let mut available = total.saturating_sub(2);
         let wanted = MIN_GOSSIP.max(total / 10).min(available);

@@ -14,31 +14,48 @@ use super::super::queue::Taker;
 use super::super::request::JobState;
 use super::Due;
 use crate::bus::Counts;
-use crate::types::{Millis, NodeIndex, Span32};
-
-/// To whom a job goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum Receiver {
-    /// A worker, whose reply gets it as the next row. It may say how long it needs; else it has the retry time of the job.
-    Worker { lease: Option<Millis> },
-    /// Another node, whose message gets it as the next image.
-    Node(NodeIndex),
-}
+use crate::types::{JobId, Millis, NodeIndex, Span32};
 
 impl Engine {
-    /// Hands over the next job of a queue that exists. False if none may go.
+    /// Adds the next job of a queue that exists to the rows of a worker's reply. False if none may go. Without a `lease` the
+    /// worker has the retry time of the job.
     #[inline]
-    pub(in super::super) fn deliver(&mut self, queue: QueueId, to: Receiver, out: &mut Effects) -> bool {
-        let taker = match to {
-            Receiver::Worker { .. } => Taker::Worker,
-            Receiver::Node(_) => Taker::Node,
-        };
-        let Some(job) = self.claim(queue, taker) else { return false };
-        match to {
-            Receiver::Worker { lease } => self.hand_to_worker(job, lease, out),
-            Receiver::Node(node) => self.hand_to_node(job, node, out),
-        }
+    pub(in super::super) fn deliver(
+        &mut self,
+        queue: QueueId,
+        lease: Option<Millis>,
+        out: &mut Effects,
+    ) -> bool {
+        let Some(job) = self.claim(queue, Taker::Worker) else { return false };
+        self.hand_to_worker(job, lease, out);
         true
+    }
+
+    /// Hands up to `count` jobs of a queue to another node. Returns the IDs of the first jobs, as long as that node has
+    /// their copies, and the number of the jobs behind them, which go to the images of `out`.
+    pub(in super::super) fn deliver_to_node(
+        &mut self,
+        queue: QueueId,
+        to: NodeIndex,
+        count: usize,
+        out: &mut Effects,
+    ) -> (Vec<JobId>, usize) {
+        let takes_ids = self.meeting_points.side().contains(to);
+        let (mut ids, mut images) = (Vec::new(), 0);
+        while ids.len() + images < count
+            && let Some(index) = self.claim(queue, Taker::Node)
+        {
+            let job = &self.jobs[index];
+            if takes_ids && images == 0 && job.is_known_in_full_at(to) {
+                ids.push(job.id);
+                self.set_state(index, JobState::Active);
+                self.watch_from_afar(index);
+            } else {
+                images += 1;
+                self.hand_to_node(index, to, out);
+            }
+        }
+        (ids, images)
     }
 
     /// Hands a job that waits to another node, whatever its place in its queue.
@@ -106,6 +123,11 @@ impl Engine {
         if self.jobs[index].is_at_most_once() {
             return self.drop_record(index);
         }
+        self.watch_from_afar(index);
+    }
+
+    /// Another node queues the job now. This node queues it again if it hears nothing more of it.
+    fn watch_from_afar(&mut self, index: JobIndex) {
         self.jobs[index].flags.insert(JobFlags::ANNOUNCED);
         self.set_due(index, Due::HandedOn);
     }

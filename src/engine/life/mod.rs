@@ -6,7 +6,7 @@
 //! | `create` | makes a job from a draft, has it copied, and tells who waits for it | `create.rs` |
 //! | `set_due` | says when something must be done about a job, and why then | `due.rs` |
 //! | `queue`, `take_out_of_queue` | lets a job wait for a worker, or no longer | here |
-//! | `deliver` | hands the next job of a queue to a worker or to another node | `deliver.rs` |
+//! | `deliver`, `deliver_to_node` | hands the next jobs of a queue to a worker or to another node | `deliver.rs` |
 //! | `acknowledge`, `end` | ends a job, for a reason that is counted | `end.rs` |
 //!
 //! What the nodes tell each other about a job, and what clients ask, is decided elsewhere, and then comes here.
@@ -27,7 +27,6 @@ use crate::bus::Counts;
 use crate::types::Millis;
 
 pub(super) use create::{Draft, Then, record_of};
-pub(super) use deliver::Receiver;
 pub(super) use due::{Due, next_awake, pause_left, time_to_requeue, warning_at};
 pub(super) use losses::Losses;
 

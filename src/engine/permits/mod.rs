@@ -187,7 +187,7 @@ impl Engine {
     #[cold]
     pub(super) fn ask_for_permits(&mut self, name: QueueId, others: u32, out: &mut Effects) {
         let (now, me) = (self.now, self.nodes.me());
-        let home = self.meeting_points(name, 0).first().copied().unwrap_or(me);
+        let home = self.meeting_point(name).unwrap_or(me);
         let in_flight = self.queues.in_flight(name);
         let Some(queue) = self.queues.queue_mut(name) else { return };
         let usable = (queue.may_go() as u32).min(queue.line.len() + others);
@@ -224,7 +224,7 @@ impl Engine {
     /// Gives the permits that are wanted and allowed, if this node is the queue's home.
     fn give_permits(&mut self, name: QueueId, out: &mut Effects) {
         let (now, me) = (self.now, self.nodes.me());
-        if self.meeting_points(name, 0).first().is_some_and(|home| *home != me) {
+        if self.meeting_point(name).is_some_and(|home| home != me) {
             // What it has noted would be wrong when it is the home again.
             let limiter = self.queues.queue_mut(name).and_then(Queue::limiter_mut);
             return limiter.into_iter().for_each(|limiter| limiter.office.keep_only(|_| false));
@@ -288,7 +288,7 @@ impl Engine {
         let all = self.nodes.members().len() + 1;
         let now = self.meeting_points.side();
         let better_homes =
-            self.nodes.suspects().filter(|node| !self.is_home_among(name, NodeSet::only(*node)));
+            self.nodes.out_of_reach().filter(|node| !self.is_home_among(name, NodeSet::only(*node)));
         let mut here =
             better_homes.fold(now, |side, home| side.intersection(self.nodes.cut_off_from(home))).len();
         for Side { nodes, until } in self.meeting_points.former_sides() {

@@ -10,8 +10,8 @@ use super::client::Role;
 use super::ledger::{self, queue_name};
 use super::meeting::Meeting;
 use super::plan::{Kind, MS, SECOND};
-use super::plays;
 use super::world::{Event, World};
+use super::{plays, rate};
 
 const OPERATE_EVERY: u64 = 5 * SECOND;
 /// How long the operator leaves members alone whose machine he thinks is gone or unknown.
@@ -62,7 +62,7 @@ impl World {
         for queue in 0..self.plan.queues as u8 {
             drop(self.ask(node, &[b"PAUSE", &queue_name(queue), b"none"]));
         }
-        if ledger::has_rate(&self.plan) {
+        if rate::is_limited(&self.plan) {
             drop(self.ask(node, &[b"QCONF", b"SET", &queue_name(0), b"rate", b"0"]));
         }
     }
@@ -181,9 +181,9 @@ impl World {
     fn change_policies(&mut self) {
         self.policy_changes += 1;
         let change = self.policy_changes;
-        if change == 1 && ledger::has_rate(&self.plan) {
+        if change == 1 && rate::is_limited(&self.plan) {
             for node in (0..self.nodes.len()).filter(|node| self.nodes[*node].runs()).collect::<Vec<_>>() {
-                drop(self.ask(node, &[b"QCONF", b"SET", &queue_name(0), b"rate", ledger::RATE]));
+                drop(self.ask(node, &[b"QCONF", b"SET", &queue_name(0), b"rate", rate::RATE]));
             }
         }
         if let Some(play) = plays::of(&self.plan).filter(|_| change == 1) {

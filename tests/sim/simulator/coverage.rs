@@ -8,7 +8,7 @@ use disque::engine::JobState;
 use super::plan::Kind;
 
 /// All messages of the bus, by name.
-pub const MESSAGES: [&str; 21] = [
+pub const MESSAGES: [&str; 23] = [
     "PING",
     "PONG",
     "MEET",
@@ -17,6 +17,8 @@ pub const MESSAGES: [&str; 21] = [
     "SYNCJOB",
     "LOSTJOBS",
     "YOURJOBS",
+    "TAKEJOBS",
+    "LACKJOBS",
     "NEEDJOBS",
     "PAUSE",
     "HOLDERS",

@@ -54,6 +54,13 @@ impl History {
         self.spans.iter().filter(move |span| span.begin <= to && span.end.saturating_add(AFTERMATH) >= from)
     }
 
+    /// The kind of the fault that lasted all the time in between, if no other fault was active.
+    pub fn only_fault(&self, from: u64, to: u64) -> Option<Kind> {
+        let mut active = self.spans.iter().filter(|span| span.begin <= to && span.end >= from);
+        let first = active.next().filter(|span| span.begin <= from && span.end >= to)?;
+        active.next().is_none().then_some(first.kind)
+    }
+
     /// For how long in all, each fault for itself, something was active in between.
     pub fn overlap(&self, from: u64, to: u64) -> u64 {
         let overlap = |span: &Span| span.end.min(to).saturating_sub(span.begin.max(from));

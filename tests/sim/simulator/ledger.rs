@@ -36,6 +36,7 @@ use super::history::History;
 use super::names::Names;
 use super::plan::{Kind, MS, OLDEST_BYTES, Plan, SECOND};
 use super::plays::{Book, Court, Verdict};
+use super::rate::Meter;
 
 pub type Id = [u8; 40];
 
@@ -202,8 +203,7 @@ pub struct Ledger {
     /// Queues that are paused in output at a node, and since when.
     paused_out: BTreeMap<(usize, u8), u64>,
     paused_in: BTreeMap<(usize, u8), u64>,
-    /// When jobs of the first queue were delivered lately.
-    limited: Vec<u64>,
+    limited: Meter,
 }
 
 /// Without faults, an acknowledgement reaches all holders within this time, and leases are exact up to it.
@@ -238,23 +238,6 @@ pub fn leaves_trace(number: usize, plan: &Plan) -> bool {
 pub fn priority(number: usize, plan: &Plan) -> Option<i64> {
     let says_it = plan.rc1 == 0 && plan.seed.is_multiple_of(2) && number % 4 == 2;
     says_it.then(|| number as i64 / 4 % 5 - 2).filter(|priority| *priority != 0)
-}
-
-/// The rate that the first queue is limited to in some plans, and the span over which deliveries are counted.
-pub const RATE: &[u8] = b"20/m";
-const RATE_SPAN: u64 = 120 * SECOND;
-/// What the rate allows in that time, and one job more.
-const USUAL_IN_SPAN: usize = 41;
-/// Under any number of faults, half as many again as the rate allows in that time: nodes that end take the home's books with them, and messages are late.
-const MOST_IN_SPAN: usize = 60;
-
-/// Whether the first queue is limited. The nodes must be one cluster, and must not lose what they were told about the queue.
-pub fn has_rate(plan: &Plan) -> bool {
-    let forgets = [Kind::NewId, Kind::Flush, Kind::Forget];
-    plan.rc1 == 0
-        && plan.second_cluster == 0
-        && plan.seed % 4 == 1
-        && !plan.faults.iter().any(|fault| forgets.contains(&fault.kind))
 }
 
 fn number_in(body: &[u8]) -> Option<usize> {
@@ -380,17 +363,11 @@ impl Ledger {
         }
     }
 
-    /// Workers get no more jobs of a limited queue than the rate allows, through all faults. All nodes know of it after a while.
+    /// Workers get no more jobs of a limited queue than the rate allows, through all faults.
     pub fn judge_rate(&mut self, queue: &[u8], sent: u64, now: u64, plan: &Plan) {
-        if queue != queue_name(0) || !has_rate(plan) || sent < 60 * SECOND || sent > plan.storm {
-            return;
-        }
-        self.limited.push(sent);
-        self.limited.retain(|before| before + RATE_SPAN > sent);
-        // As the manual says: one job for each node that becomes the home, and for each worker whose permit was held up.
-        let faults = self.history.count(&Kind::ALL, sent.saturating_sub(RATE_SPAN), sent);
-        if self.limited.len() > MOST_IN_SPAN.min(USUAL_IN_SPAN + faults * (plan.nodes + plan.workers)) {
-            let text = format!("{} jobs in {} s", self.limited.len(), RATE_SPAN / SECOND);
+        if queue == queue_name(0)
+            && let Err(text) = self.limited.count(sent, &self.history, plan)
+        {
             self.violate(now, "more jobs than the rate allows", text);
         }
     }

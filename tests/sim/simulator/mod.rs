@@ -19,6 +19,7 @@
 //! | `calm.rs`, `quiet.rs` | the end: everything must come to rest, and say little then |
 //! | `ledger.rs`, `history.rs` | what was promised, and what excuses a breach |
 //! | `names.rs` | one job for each key, and for each time of a schedule |
+//! | `rate.rs` | no more deliveries than a limit allows |
 //! | `plays/` | groups, topics, batches, prepared jobs, purges and replays, each with its judge |
 //! | `views.rs` | what nodes know of jobs, compared with what they knew and with each other |
 //! | `coverage.rs`, `trace.rs`, `report.rs` | what was reached, what happened, what it sums up to |
@@ -50,6 +51,7 @@ pub mod plan;
 pub mod plays;
 mod process;
 mod quiet;
+mod rate;
 pub mod report;
 mod resp;
 pub mod shrink;

@@ -117,8 +117,8 @@ impl World {
     ) {
         let message = effects.message(outgoing);
         let only_here = only_in(&message);
-        if let Message::YourJobs { jobs } = &message {
-            jobs.iter().for_each(|job| self.ledger.moved(&job.id.text()));
+        if let Message::YourJobs { .. } | Message::TakeJobs { .. } = &message {
+            handed_over(&message).iter().for_each(|job| self.ledger.moved(job));
         }
         match hold.filter(|_| outgoing.is_promise()) {
             Some(wait) => {
@@ -535,6 +535,7 @@ fn describe(message: &Message<'_>) -> String {
 fn handed_over(message: &Message<'_>) -> Vec<Id> {
     match message {
         Message::YourJobs { jobs } => jobs.iter().map(|job| job.id.text()).collect(),
+        Message::TakeJobs { jobs } => jobs.iter().map(|job| job.text()).collect(),
         Message::Notice { job, notice: Notice::Enqueue { .. } } => vec![job.text()],
         _ => Vec::new(),
     }

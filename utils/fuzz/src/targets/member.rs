@@ -196,6 +196,8 @@ impl World {
             11 => Message::Holders { job: self.id(input)?, nodes: nodes(input)?.into() },
             12 => Message::HaveJobs { queue: queue(input)?.into() },
             13 => Message::LostJobs,
+            14 => Message::TakeJobs { jobs: vec![self.id(input)?, self.id(input)?] },
+            15 => Message::LackJobs { jobs: vec![self.id(input)?, self.id(input)?] },
             _ => Message::Notice { job: self.id(input)?, notice: notice(input)? },
         })
     }

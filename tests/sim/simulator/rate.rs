@@ -1,0 +1,55 @@
+//! In some plans the first queue has a rate, and workers must get no more of its jobs than the manual states.
+
+use super::history::History;
+use super::plan::{Kind, Plan, SECOND};
+
+/// The rate, and the time between two jobs that follows from it.
+pub const RATE: &[u8] = b"20/m";
+const APART: u64 = 3 * SECOND;
+/// All nodes know of the rate after this time.
+const KNOWN_AFTER: u64 = 60 * SECOND;
+/// The span over which deliveries are counted through any faults.
+const LONG_SPAN: u64 = 120 * SECOND;
+/// How many jobs any number of faults may add in that span: half of what the rate allows.
+const MOST_ADDED: usize = 19;
+/// The span over which deliveries are counted during one cut. Few cuts last for the long span.
+const SHORT_SPAN: u64 = 21 * SECOND;
+/// A cut has two sides, and the home of each side may give one permit at once.
+const ADDED_BY_A_CUT: usize = 2;
+
+/// Whether the first queue is limited. The nodes must be one cluster, and must not lose what they were told about the queue.
+pub fn is_limited(plan: &Plan) -> bool {
+    let forgets = [Kind::NewId, Kind::Flush, Kind::Forget];
+    plan.rc1 == 0
+        && plan.second_cluster == 0
+        && plan.seed % 4 == 1
+        && !plan.faults.iter().any(|fault| forgets.contains(&fault.kind))
+}
+
+/// When jobs of the first queue were delivered lately.
+#[derive(Debug, Default)]
+pub struct Meter(Vec<u64>);
+
+impl Meter {
+    /// Counts a delivery. The error says how many jobs came in which time.
+    pub fn count(&mut self, sent: u64, history: &History, plan: &Plan) -> Result<(), String> {
+        if !is_limited(plan) || !(KNOWN_AFTER..=plan.storm).contains(&sent) {
+            return Ok(());
+        }
+        self.0.push(sent);
+        self.0.retain(|before| before + LONG_SPAN > sent);
+        if let Some(Kind::Halves | Kind::Bridge | Kind::PairCut) = history.only_fault(sent - SHORT_SPAN, sent)
+        {
+            self.judge(sent, SHORT_SPAN, ADDED_BY_A_CUT)?;
+        }
+        // As the manual says: one job for each node that becomes the home, and for each worker whose permit was held up.
+        let faults = history.count(&Kind::ALL, sent.saturating_sub(LONG_SPAN), sent);
+        self.judge(sent, LONG_SPAN, MOST_ADDED.min(faults * (plan.nodes + plan.workers)))
+    }
+
+    fn judge(&self, end: u64, span: u64, added: usize) -> Result<(), String> {
+        let jobs = self.0.iter().filter(|sent| *sent + span > end).count();
+        let most = (span / APART) as usize + 1 + added;
+        if jobs <= most { Ok(()) } else { Err(format!("{jobs} jobs in {} s", span / SECOND)) }
+    }
+}
