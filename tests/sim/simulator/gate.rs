@@ -246,6 +246,8 @@ impl World {
         if self.nodes[node].runs() {
             let known = self.known_at(node);
             self.memory_is_lost(node, &known.active, &known.acked, true);
+            // The others may know of them in memory only: this node's disk was the one that the worker relied on.
+            known.acked.iter().for_each(|id| self.ledger.ack_disk_lost(id));
             self.nodes[node].seen = Seen::default();
             self.ledger.unpause_all(Some(node));
         }

@@ -81,6 +81,8 @@ pub struct Job {
     pub deliveries: u32,
     /// When the last delivery, or the last answer to WORKING, was sent: the lease runs from there.
     lease_from: u64,
+    /// When a node last answered a WORKING that came too late. The next delivery may have waited for the disk by then.
+    renewed_late_at: Option<u64>,
     last_node: usize,
     /// Somebody asked for another delivery, or otherwise meddled, since the last one.
     asked_again: bool,
@@ -278,6 +280,7 @@ impl Ledger {
             id: None,
             deliveries: 0,
             lease_from: 0,
+            renewed_late_at: None,
             last_node: usize::MAX,
             asked_again: false,
             acked_at: u64::MAX,
@@ -556,7 +559,8 @@ impl Ledger {
         }
         let (retry, passed) = (job.retry(), sent.saturating_sub(job.lease_from));
         // Clocks may differ by what drift and slewing allow, and the codec of RC1 tells spans in seconds.
-        if passed + retry / 50 + 20 * MS >= retry {
+        let crossed_renewal = job.renewed_late_at.is_some_and(|at| sent <= at + CALM_SLACK / 2);
+        if passed + retry / 50 + 20 * MS >= retry || crossed_renewal {
             return "lease ran out".to_owned();
         }
         let (from, moved) = (job.last_node, job.fate.moved);
@@ -716,6 +720,9 @@ impl Ledger {
     pub fn working_told(&mut self, id: &[u8], sent: u64) {
         self.counts.operations += 1;
         if let Some(job) = self.job_mut(id) {
+            if sent >= job.lease_from + job.retry() {
+                job.renewed_late_at = Some(sent);
+            }
             job.lease_from = job.lease_from.max(sent);
         }
     }
@@ -742,6 +749,11 @@ impl Ledger {
     /// How many copies the producer of a job was promised; none, if no client was told of the job yet.
     pub fn copies_promised(&self, id: &[u8]) -> u32 {
         self.number(id).map_or(0, |number| self.jobs[number].copies_promised())
+    }
+
+    /// Whether a fault has taken a copy of the job.
+    pub fn has_lost_a_copy(&self, id: &[u8]) -> bool {
+        self.number(id).is_some_and(|number| self.jobs[number].fate.copies_lost > 0)
     }
 
     /// Whether the copies of a job were promised to be on disks.

@@ -102,7 +102,7 @@ pub fn request(chance: &mut Chance, now: u64, plan: &Plan) -> (Wish, Vec<u8>) {
         1..=3 => (Wish::Ticks, resp::request(&words("GETJOB NOHANG COUNT 20 WITHATTRS FROM ticks"))),
         _ => {
             let (key, copies) = (now / KEY_LASTS, plan.nodes.min(2));
-            let line = format!("ADDJOB once x 2000 REPLICATE {copies} RETRY 600 DEDUP {key}");
+            let line = format!("ADDJOB once x 2000 REPLICATE {copies} RETRY 120 DEDUP {key}");
             (Wish::Key(key), resp::request(&words(&line)))
         }
     }

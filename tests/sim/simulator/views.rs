@@ -107,6 +107,11 @@ impl World {
     /// leaving node had to see to it that they have them, and nothing is excused. For copies that were promised to be on disks
     /// only nodes count of which the leaving node can know that they keep a file.
     pub fn copy_was_removed(&mut self, node: usize, id: &Id) {
+        // A fault may have taken the new copy while its confirmation was on the way. Then that copy was the last one.
+        if self.ledger.has_lost_a_copy(id) {
+            let is_gone = (0..self.nodes.len()).all(|other| !self.known_at(other).active.contains(id));
+            self.ledger.unstored_copy_lost(id, is_gone);
+        }
         let Some(engine) = &self.nodes[node].engine else { return };
         let (reachable, promised) = (engine.cluster_info().reachable_nodes, self.ledger.copies_promised(id));
         let on_disks = self.ledger.is_on_disks(id);
