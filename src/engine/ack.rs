@@ -387,7 +387,9 @@ impl Engine {
         if !job.is_dummy() {
             job.holders.insert(node);
         }
-        self.ask_for_ack(index, NodeSet::only(node), out);
+        let again =
+            if job.flags.tries() > 0 { job.doubt_confirmations(NodeSet::only(node)) } else { NodeSet::EMPTY };
+        self.ask_for_ack(index, again.union(NodeSet::only(node)), out);
     }
 
     /// A node talks about a job that is unknown here; if it was forgotten a moment ago, it is over.

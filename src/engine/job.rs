@@ -75,6 +75,16 @@ const _: () = assert!(size_of::<Job>() == 120);
 const _: () = assert!(size_of::<Option<Job>>() == 120);
 
 impl Job {
+    /// Holders of this acknowledged job are back. One that has not confirmed may have copied the job to nodes that had
+    /// confirmed, so those must confirm again. Returns them.
+    pub(super) fn doubt_confirmations(&mut self, back: NodeSet) -> NodeSet {
+        if self.confirmed.contains_all(back) {
+            return NodeSet::EMPTY;
+        }
+        let myself = NodeSet::only(NodeIndex::MYSELF);
+        std::mem::replace(&mut self.confirmed, myself).without(myself)
+    }
+
     /// Whether an image of this job would tell another node nothing new: that node has a copy, and the job has got no further
     /// holders. An at-most-once job always travels whole, since its sender forgets it. So does a job whose time has run
     /// out before: the other node may have lost its copy, and have no link to say so.

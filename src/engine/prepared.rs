@@ -6,7 +6,7 @@
 //! looks into the database and says ENQUEUE or CANCEL instead of the producer.
 //!
 //! When each question is due follows from the time of the job's creation, and its ID from its number. So the holders of the job need not
-//! agree on who asks.
+//! agree on who asks. Until the commit, the job's `additional_deliveries` counts the questions that were due while this node ran.
 
 use super::Engine;
 use super::effect::Effects;
@@ -41,13 +41,18 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Ques
         return (None, at);
     }
     for number in 0.. {
-        pause = Millis(pause.0 * 2).min(LONGEST_PAUSE.max(first));
+        pause = Millis(pause.0.max(1) * 2).min(LONGEST_PAUSE.max(first));
         at += pause;
-        if at > now || number == MOST_QUESTIONS {
+        if at > now {
             return (Some(Question { number, next_at: at }), at);
         }
+        if pause >= LONGEST_PAUSE {
+            let further = now.since(at).0 / pause.0 + 1;
+            let next_at = at + Millis(further * pause.0);
+            return (Some(Question { number: number.saturating_add(further as u32), next_at }), next_at);
+        }
     }
-    unreachable!("the loop ends at the last question")
+    unreachable!("the pause doubles until it is the longest")
 }
 
 impl Engine {
@@ -62,7 +67,9 @@ impl Engine {
         let job = &self.jobs[index];
         let Some(first) = self.jobs.extras(job).number(PREPARED).map(Millis) else { return false };
         let (question, mut next_at) = last_due(job.ctime.millis(), first, self.now);
-        if question.is_some_and(|question| question.number >= MOST_QUESTIONS) {
+        // Nobody could answer the questions that were due while this node was down, or that its clock has skipped.
+        let asked = u32::from(job.additional_deliveries);
+        if question.is_some_and(|question| question.number.min(asked) >= MOST_QUESTIONS) {
             self.ack_known(index, EndReason::Unanswered, out);
             return true;
         }
@@ -74,6 +81,8 @@ impl Engine {
         self.set_due(index, Due::In(next));
         self.mark_changed(index, Change::Standing);
         if let Some(question) = question {
+            let job = &mut self.jobs[index];
+            job.additional_deliveries = job.additional_deliveries.saturating_add(1);
             self.ask_about(index, question, out);
         }
         true
@@ -106,6 +115,7 @@ impl Engine {
         let mut extras = self.jobs.extras(&self.jobs[index]).clone();
         extras.remove(PREPARED);
         self.jobs[index].flags.remove(JobFlags::PARKED);
+        self.jobs[index].additional_deliveries = 0;
         self.jobs.set_extras(index, extras);
         self.mark_changed(index, Change::New);
     }
@@ -163,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_come_at_growing_intervals_and_end() {
+    fn questions_come_at_growing_intervals_and_then_hourly() {
         let created = UnixMillis(1_800_000_000_000);
         let after = |seconds: u64| {
             let (question, next_at) = last_due(created, Millis(10_000), created + Millis(seconds * 1000));
@@ -174,6 +184,8 @@ mod tests {
         assert_eq!(after(29), (Some(0), 30));
         assert_eq!(after(30), (Some(1), 70));
         assert_eq!(after(70), (Some(2), 150));
-        assert_eq!(after(1_000_000).0, Some(MOST_QUESTIONS));
+        assert_eq!(after(5_110), (Some(8), 8_710));
+        assert_eq!(after(8_710), (Some(9), 12_310));
+        assert_eq!(after(1_000_000), (Some(284), 1_002_310));
     }
 }

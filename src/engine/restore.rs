@@ -27,6 +27,8 @@ pub(super) struct Restoring {
     queued: Vec<u64>,
     /// The queue of the last job, which most often is that of the next.
     last_queue: Option<QueueId>,
+    /// A time that the clock of the file has reached, as far as its jobs tell.
+    reached: UnixMillis,
 }
 
 impl Restoring {
@@ -99,6 +101,8 @@ impl Engine {
             }
             return;
         }
+        let born = birth(image.id, image.expires_at).unwrap_or_default();
+        self.restoring.reached = self.restoring.reached.max(born);
         let place = self.place_of(image.id);
         if place == Place::Named {
             self.last_ctime = self.last_ctime.max(image.ctime);
@@ -226,7 +230,7 @@ impl Engine {
             if was_queued && !self.jobs[index].is_at_most_once() {
                 self.restore_undelivered(index);
             }
-            let due = self.due_again(index, was_queued);
+            let due = self.due_again(index, was_queued, restoring.reached);
             self.resume(index, due);
         }
         // In their order, so that most of them go to the fast lane of their queue.
@@ -241,7 +245,7 @@ impl Engine {
     }
 
     /// When a job that is not queued now is to be queued, or an acknowledgement collected.
-    fn due_again(&mut self, index: JobIndex, was_queued: bool) -> UnixMillis {
+    fn due_again(&mut self, index: JobIndex, was_queued: bool, reached: UnixMillis) -> UnixMillis {
         let jitter = self.jitter();
         let job = &self.jobs[index];
         if job.state == JobState::Acked {
@@ -258,7 +262,7 @@ impl Engine {
             }
             // A wall clock that was set back must not postpone a job: it waits no longer than when it was new.
             let longest = match job.flags.contains(JobFlags::HELD) {
-                true => longest_pause(job),
+                true => job.requeue_at.since(birth(job.id, job.expires_at).unwrap_or(reached)),
                 false => Millis(job.delay.millis().0 + job.retry.millis().0 + jitter.0),
             };
             let latest = self.now + longest;
@@ -279,12 +283,11 @@ impl Engine {
     }
 }
 
-/// How long the pause of a job that was held back can have been. The file tells when it ends, and when the job expires, by the
-/// same clock, and the ID tells the time to live. So this is the time from the job's creation to the end of the pause, and at
-/// most two minutes more.
-fn longest_pause(job: &Job) -> Millis {
-    let life = Millis::from_secs(60 * (u64::from(job.id.ttl_minutes()) + 1));
-    job.requeue_at.since(job.expires_at - life)
+/// When a job was created by the clock of the file, or up to two minutes earlier. Its creation time may be that of another
+/// node's clock. The ID of a derived job, or of one that lives for 45 days, tells no time to live.
+fn birth(id: JobId, expires_at: UnixMillis) -> Option<UnixMillis> {
+    let minutes = Some(id.ttl_minutes() | 1).filter(|minutes| *minutes < u16::MAX)?;
+    Some(expires_at - Millis::from_secs(60 * (u64::from(minutes) + 1)))
 }
 
 fn may_be_queued(job: &Job, requeueing: Requeueing) -> bool {

@@ -218,6 +218,22 @@ fn a_pause_is_as_long_after_a_restart_as_before() {
     assert_eq!(pause_left(&engine.jobs[index], NOW), Some(Millis::from_secs(21)));
 }
 
+#[test]
+fn the_pause_of_a_job_whose_id_tells_no_life_is_neither_dropped_nor_stretched() {
+    let (day, pause) = (86_400_000, Millis::from_secs(21));
+    for (life, set_back) in [(Millis(300 * day), Millis(0)), (Millis(7 * day), Millis(day))] {
+        let (mut other, mut held) = (job(2, 5, &[ME]), job(1, 5, &[ME]));
+        other.image.expires_at = NOW + set_back + Millis(day);
+        let id = JobId::new([9; 4], [9; 18], Millis(300 * day), true);
+        (held.image.id, held.image.expires_at) = (id, NOW + set_back + life);
+        (held.image.state, held.image.flags) = (JobRecord::ACTIVE, 1 << 6 | 1 | JobRecord::DELIVERED);
+        held.requeue_at = NOW + set_back + pause;
+        let engine = restored(vec![Record::Job(other), Record::Job(held)], Requeueing::Own);
+        let left = engine.jobs[engine.jobs.find(&id).expect("it is held back")].requeue_at.since(NOW);
+        assert!((pause.0..=pause.0 + 180_000).contains(&left.0), "{left:?}");
+    }
+}
+
 /// Found by the simulated cluster: creation times never go back, so that those of new jobs were hours ahead, and delays
 /// counted from them.
 #[test]

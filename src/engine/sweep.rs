@@ -236,6 +236,7 @@ impl Engine {
         let lost = job.holders.intersection(events.lost);
         if job.state == JobState::Acked {
             job.confirmed = job.confirmed.without(events.lost);
+            job.doubt_confirmations(back);
             if job.holders != before {
                 // The forgotten node may be back before long, under whatever name, with its copy.
                 self.recently_removed.insert(id, self.now);

@@ -276,3 +276,27 @@ fn an_acknowledged_job_whose_life_is_over_is_told_to_those_for_whom_it_lives_on(
     assert_eq!(net.take(1, "q"), None);
     assert_eq!(net.states(&job)[1], "-");
 }
+
+#[test]
+fn a_copy_that_an_absent_holder_made_at_a_node_that_had_confirmed_is_acknowledged_too() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 3600");
+    assert_eq!(net.say(1, &format!("DELJOB {job}")), ":1");
+    net.cut(0, 2);
+    net.cut(1, 2);
+    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    net.run(Millis(150_000));
+    net.heal();
+    net.cut(0, 1);
+    net.cut(0, 2);
+    assert_eq!(net.say(2, &format!("ENQUEUE {job}")), ":1");
+    let worker = net.tell(1, "GETJOB FROM q");
+    net.await_answer(1, worker, Millis(120_000)).expect("node 1 has the job again");
+    net.heal();
+    net.cut(0, 1);
+    net.cut(1, 2);
+    net.run(Millis(150_000));
+    net.heal();
+    net.run(Millis(30_000));
+    assert_eq!(net.holders(&job), 0);
+}

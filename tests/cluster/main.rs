@@ -31,6 +31,7 @@ mod odd;
 mod order;
 mod patterns;
 mod policy;
+mod prepared;
 mod promises;
 mod repair;
 mod replay;

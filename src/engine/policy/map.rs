@@ -209,7 +209,12 @@ impl PolicyMap {
             false if is_prefix => self.prefixes.entry(text.into()).or_default(),
             false => self.queues.entry(text.into()).or_default(),
         };
-        if entry.fields.get(&row.field).is_some_and(|known| known.stamp >= stamp) {
+        // A node whose clock lags, and that lost its last change in a crash, uses a stamp twice. Then the value decides.
+        if entry
+            .fields
+            .get(&row.field)
+            .is_some_and(|known| (known.stamp, &known.value) >= (stamp, &row.value))
+        {
             return false;
         }
         if *row.field == *PolicyField::Pause.name().as_bytes() {
@@ -466,4 +471,23 @@ pub(in crate::engine) fn fold(number: u64, bytes: &[u8]) -> u64 {
 /// The name without `*` at its end, and whether there was one: it then means all queues that begin so.
 fn split(name: &[u8]) -> (&[u8], bool) {
     name.strip_suffix(b"*").map_or((name, false), |prefix| (prefix, true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_agree_on_one_of_two_values_with_the_same_stamp() {
+        let stamp = Some(Stamp { clock: HybridClock(1), node: NodeId::from_bytes([1; 20]) });
+        let row = |value: &[u8]| PolicyRow {
+            queue: (*b"q").into(),
+            field: (*b"retry").into(),
+            value: Some(value.into()),
+            stamp,
+        };
+        let (one, other) =
+            (PolicyMap::new(&[row(b"1s"), row(b"2s")]), PolicyMap::new(&[row(b"2s"), row(b"1s")]));
+        assert_eq!(one.digests(), other.digests());
+    }
 }

@@ -1,0 +1,29 @@
+//! A prepared job is given up only after its questions were asked.
+
+use disque::types::Millis;
+
+use crate::net::Net;
+
+const HOUR: u64 = 3_600_000;
+
+#[test]
+fn a_prepared_job_outlives_a_night_in_which_its_node_did_not_run() {
+    let mut net = Net::of(1);
+    let job = net.add_job(0, "ADDJOB q hello 0 TTL 7d PREPARED 10s");
+    net.skip(Millis(12 * HOUR));
+    net.run(Millis(1000));
+    assert!(net.take(0, "q.check").is_some());
+    assert_eq!(net.say(0, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.show(0, &job, "additional-deliveries").as_deref(), Some("0"));
+    assert_eq!(net.take(0, "q"), Some(job));
+}
+
+#[test]
+fn a_prepared_job_ends_after_fifteen_questions() {
+    let mut net = Net::of(1);
+    let job = net.add_job(0, "ADDJOB q hello 0 TTL 7d PREPARED 1h");
+    net.run(Millis(16 * HOUR - 1000));
+    assert_eq!(net.holders(&job), 1);
+    net.run(Millis(2000));
+    assert_eq!(net.holders(&job), 0);
+}
