@@ -281,7 +281,7 @@ impl Client {
             return Act::Send(names::end(), plan.patience.max(3 * SECOND));
         }
         if self.role == Role::Worker && self.chance.permille(plan.manners.meddle) {
-            return self.meddle(plan, ledger);
+            return self.meddle(plan, ledger, now);
         }
         self.asked = Asked::Get;
         let (args, wait) = self.get(now, plan);
@@ -367,7 +367,7 @@ impl Client {
                         resp::request(&[b"NACK", &held.id, b"DELAY", pause.to_string().as_bytes()])
                     }
                     1 => {
-                        ledger.rejected(&held.id);
+                        ledger.rejected(&held.id, plan.nodes);
                         // As if another worker had the job too, and succeeded.
                         if self.chance.permille(300) && plan.rc1 == 0 {
                             self.hand.push_back(Held { intent: Intent::Ack, due: now + SECOND, ..held });
@@ -398,7 +398,7 @@ impl Client {
     }
 
     /// Asks for something about a job it only heard of, or just looks around.
-    fn meddle(&mut self, plan: &Plan, ledger: &mut Ledger) -> Act {
+    fn meddle(&mut self, plan: &Plan, ledger: &mut Ledger, now: u64) -> Act {
         self.asked = Asked::Other;
         let recent = ledger.jobs.len().min(500) as u64;
         let known = (recent > 0).then(|| ledger.jobs.len() - 1 - self.chance.below(recent) as usize);
@@ -407,7 +407,7 @@ impl Client {
         let queue = ledger::queue_name(self.chance.below(plan.queues) as u8);
         let request = match (self.chance.below(14), id) {
             (0, Some(id)) => {
-                ledger.meddled(&id);
+                ledger.asked_for_again(&id, now);
                 resp::request(&[b"ENQUEUE", &id])
             }
             (1, Some(id)) => {
@@ -417,7 +417,7 @@ impl Client {
                 resp::request(&[b"DEQUEUE", &id])
             }
             (2, Some(id)) => {
-                ledger.meddled(&id);
+                ledger.asked_for_again(&id, now);
                 resp::request(&[b"NACK", &id])
             }
             (3, Some(id)) => {

@@ -333,6 +333,9 @@ impl World {
         let forgotten: IdSet = before.acked.difference(&after.acked).copied().collect();
         self.memory_is_lost(node, &missing, &forgotten, !before.keeps_synced);
         forgotten.iter().for_each(|id| self.ledger.ack_disk_lost(id));
+        // The disk may have kept the copy of an at-most-once job, and lost the word that set it free.
+        let parked = self.nodes[node].engine.iter().flat_map(super::views::parked);
+        parked.for_each(|id| self.ledger.excuse(&id));
         for id in &after.active {
             self.ledger.is_stale(id);
             if !before.active.contains(id) {

@@ -86,6 +86,8 @@ pub struct Job {
     last_node: usize,
     /// Somebody asked for another delivery, or otherwise meddled, since the last one.
     asked_again: bool,
+    /// When a stranger last sent ENQUEUE or NACK. The request may cross a delivery.
+    asked_again_at: Option<u64>,
     /// When the first answer to an ACKJOB was sent.
     pub acked_at: u64,
     pub ack_tried: bool,
@@ -283,6 +285,7 @@ impl Ledger {
             renewed_late_at: None,
             last_node: usize::MAX,
             asked_again: false,
+            asked_again_at: None,
             acked_at: u64::MAX,
             ack_tried: false,
             cancelled: false,
@@ -354,7 +357,7 @@ impl Ledger {
         job.deliveries += 1;
         job.lease_from = job.lease_from.max(sent);
         job.last_node = node;
-        job.asked_again = false;
+        job.asked_again = job.asked_again_at.take().is_some_and(|at| now < at + CALM_SLACK);
         number
     }
 
@@ -557,7 +560,8 @@ impl Ledger {
         if job.deliveries == 0 || job.acked_at != u64::MAX {
             return "crossed the ack".to_owned();
         }
-        let (retry, passed) = (job.retry(), sent.saturating_sub(job.lease_from));
+        // Lost packets can hold a delivery up until the next one has arrived.
+let (retry, passed) = (job.retry(), sent.abs_diff(job.lease_from));
         // Clocks may differ by what drift and slewing allow, and the codec of RC1 tells spans in seconds.
         let crossed_renewal = job.renewed_late_at.is_some_and(|at| sent <= at + CALM_SLACK / 2);
         if passed + retry / 50 + 20 * MS >= retry || crossed_renewal {
@@ -688,6 +692,14 @@ impl Ledger {
         }
     }
 
+    /// ENQUEUE or NACK of somebody who does not have the job.
+    pub fn asked_for_again(&mut self, id: &[u8], now: u64) {
+        self.meddled(id);
+        if let Some(job) = self.job_mut(id) {
+            job.asked_again_at = Some(now);
+        }
+    }
+
     /// Somebody who does not have the job asks for something about it.
     pub fn touched_by_stranger(&mut self, id: &[u8]) {
         if let Some(job) = self.job_mut(id) {
@@ -700,17 +712,24 @@ impl Ledger {
         if let Some(job) = self.job_mut(id)
             && job.deliveries == 1
             && !job.touched
+// After its lease the job may be on the way to a worker of another node.
+&& (!job.fate.moved || sent < job.lease_from + job.retry())
         {
             job.held = Some((sent, until));
         }
     }
 
     /// A worker gives a job up. From now on it may come back as a dead letter, with an ID that follows from its own.
-    pub fn rejected(&mut self, id: &[u8]) {
+    /// Leaving nodes take no copy of the letter: those count as withdrawn, as far as too few of the `nodes` stay.
+    pub fn rejected(&mut self, id: &[u8], nodes: usize) {
         let Some(number) = self.number(id) else { return };
         let job = JobId::parse(id).expect("nodes make IDs that can be read");
         let letter = job.derive(Derivation::DeadLetter, b"").text();
-        self.jobs[number].rejected = true;
+        let (leaving, job) = (self.history.lasting(Kind::Leave).min(nodes - 1), &mut self.jobs[number]);
+        if !std::mem::replace(&mut job.rejected, true) {
+            let lacking = (job.copies_promised() as usize).saturating_sub(nodes - leaving);
+            job.fate.copies_withdrawn += lacking.min(leaving) as u32;
+        }
         self.by_id.insert(letter, number as u32);
         if let Some(stranger) = self.strangers.remove(&letter) {
             self.jobs[number].fate.take(stranger);

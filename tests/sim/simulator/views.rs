@@ -85,6 +85,22 @@ fn walk(engine: &Engine, mut show: impl FnMut(&Record<'_>)) {
     }
 }
 
+/// The at-most-once jobs that are in no queue, and that the node will not queue by itself.
+pub fn parked(engine: &Engine) -> Vec<Id> {
+    let mut parked = Vec::new();
+    walk(engine, |record| {
+        if let Record::Job(JobRecord { image, requeue_at }) = record
+            && image.retry.is_zero()
+            && image.state == JobRecord::ACTIVE
+            && requeue_at.is_never()
+            && image.nodes.len() > 1
+        {
+            parked.push(image.id.text());
+        }
+    });
+    parked
+}
+
 impl World {
     /// What a node knows, or will know again when it is back.
     pub fn known_at(&self, node: usize) -> Known {

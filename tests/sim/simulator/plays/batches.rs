@@ -29,7 +29,9 @@ impl Play for Batches {
         // A batch that was not confirmed may have had one copy only.
         let may_have_lost =
             court.faults(super::KILLS, job.asked_at) + court.faults(super::LOSSES, job.asked_at) > 0;
-        demand(is_whole || may_have_lost, "part of a batch", || {
+        // A holder that hears too late that a batch was given up has delivered a part of it by then.
+        let was_given_up_late = job.confirmed_at.is_none() && court.faults(super::CUTS, job.asked_at) > 0;
+        demand(is_whole || may_have_lost || was_given_up_late, "part of a batch", || {
             format!("job {number} and the first of its batch differ")
         })
     }
