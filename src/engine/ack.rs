@@ -119,6 +119,10 @@ impl Engine {
             if engine.jobs[index].state == JobState::WaitReplication {
                 engine.give_up(index, Refusal::GoneBeforeReplicated, out);
             } else {
+                if engine.jobs[index].state == JobState::Acked {
+                    // A holder that has not heard of the acknowledgement must not bring the job back.
+                    engine.recently_removed.insert(engine.jobs[index].id, engine.now);
+                }
                 engine.end(index, EndReason::Deleted);
             }
             true
@@ -170,6 +174,10 @@ impl Engine {
             return self.delete_everywhere(index, out);
         }
         let job = &self.jobs[index];
+        if self.disk_fails && job.is_dummy() && job.id.is_from(&self.nodes.me()) {
+            // The file may still have the job as active. Other nodes would take it for gone, and confirm that to its worker.
+            return self.collect_later(index);
+        }
         let asked = if job.is_dummy() { self.nodes.members() } else { job.holders };
         self.ask_for_ack(index, asked.without(job.confirmed), out);
         self.collect_later(index);

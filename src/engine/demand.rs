@@ -289,6 +289,11 @@ impl Demand {
         self.told_at + Millis(pause.min(LONGEST_PAUSE.0))
     }
 
+    /// Whether the next repetition is more than a few seconds away.
+    pub(super) fn repeats_late(&self, now: UnixMillis) -> bool {
+        self.is_known() && self.next_repeat().since(now).0 > 4 * FIRST_PAUSE.0
+    }
+
     /// Whether it is time to say again what nothing followed.
     pub(super) fn is_repeat_due(&self, now: UnixMillis) -> bool {
         (self.asked > 0 || self.offered > 0) && self.next_repeat() <= now

@@ -9,7 +9,7 @@ use super::Engine;
 use super::demand::Demand;
 use super::effect::{Effects, Outgoing};
 use super::job::{Job, JobFlags, JobIndex, QueueId};
-use super::life::Cause;
+use super::life::{Cause, pause_left};
 use super::queue::Taker;
 use super::request::JobState;
 use crate::bus::{Features, MAX_JOBS, Message, Notice};
@@ -287,6 +287,7 @@ impl Engine {
     /// Members can be talked to, again or for the first time, and do not know who waits here: the queue in a slot asks
     /// them if it has waiting clients.
     pub(super) fn ask_the_returned(&mut self, slot: usize, nodes: NodeSet, out: &mut Effects) {
+        self.remind_meeting_point(slot, nodes, out);
         let nodes = nodes.intersection(self.old_members());
         let Some((name, queue)) = self.queues.slot(slot) else { return };
         if !nodes.is_empty() && !self.nodes.is_leaving() && !queue.line.is_empty() {
@@ -447,6 +448,14 @@ impl Engine {
             }
             Some(index) => {
                 self.learn_holders(index, &image.nodes, out);
+                let job = &self.jobs[index];
+                if image.nacks < job.nacks
+                    && job.state == JobState::Active
+                    && pause_left(job, self.now).is_some()
+                {
+                    // A late NACK has asked for a pause while this message waited for the sender's disk.
+                    return;
+                }
                 index
             }
         };

@@ -444,6 +444,20 @@ impl Engine {
         self.home_of(name, others.union(NodeSet::only(NodeIndex::MYSELF))) == Some(NodeIndex::MYSELF)
     }
 
+    /// These members may have taken this node for a stranger, and ignored its words. If one of them is the meeting point of the
+    /// queue in a slot, the queue does not wait for its next repetition.
+    pub(super) fn remind_meeting_point(&mut self, slot: usize, nodes: NodeSet, out: &mut Effects) {
+        let Some((name, _)) = self.queues.slot(slot) else { return };
+        let Some(traffic) = self.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) else {
+            return;
+        };
+        let told = traffic.demand.told.and_then(|id| self.nodes.find_member(&id));
+        if told.is_some_and(|node| nodes.contains(node)) && traffic.demand.repeats_late(self.now) {
+            traffic.demand.begin_anew();
+            self.balance(name, out);
+        }
+    }
+
     /// Tells the new meeting points of queues what the old ones knew.
     pub(super) fn move_meeting_points(&mut self, out: &mut Effects) {
         let Some(from) = self.meeting_points.moved else { return };

@@ -135,6 +135,9 @@ impl Engine {
             return false;
         }
         let waiting = self.pending.of(index);
+        // A node that keeps no copy of a dead letter cannot make up for it later, so it waits for nodes that restart.
+        let is_last_chance = waiting.settles_at.is_never() && !job.holders.contains(NodeIndex::MYSELF);
+        let silent = if is_last_chance { self.nodes.reachable().without(job.confirmed) } else { silent };
         copies >= waiting.fewest && (silent.is_empty() || waiting.settles_at <= self.now)
     }
 

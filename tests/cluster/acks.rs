@@ -300,3 +300,18 @@ fn a_copy_that_an_absent_holder_made_at_a_node_that_had_confirmed_is_acknowledge
     net.run(Millis(30_000));
     assert_eq!(net.holders(&job), 0);
 }
+
+#[test]
+fn deljob_of_an_acknowledged_job_does_not_let_a_late_holder_bring_it_back() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(1, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    net.cut(0, 1);
+    assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
+    net.run(Millis(20_000));
+    assert_eq!(net.say(0, &format!("DELJOB {job}")), ":1");
+    net.heal();
+    net.run_until(Millis(30_000), Net::agrees).expect("the nodes find each other");
+    net.say(1, &format!("WORKING {job}"));
+    net.run(Millis(2000));
+    assert_eq!(net.holders(&job), 0);
+}

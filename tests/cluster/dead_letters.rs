@@ -256,3 +256,18 @@ fn a_holder_behind_a_new_link_keeps_the_job_until_it_can_get_the_letter() {
     }
     assert_eq!(net.holders(&job), 0);
 }
+
+#[test]
+fn a_leaving_node_waits_with_a_letter_for_a_node_that_restarts() {
+    let mut net = Net::cluster(3);
+    net.kill(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    assert_eq!(net.say(0, "CLUSTER LEAVING yes"), "+OK");
+    bury(&mut net, 0, &job);
+    net.run(Millis(300));
+    assert_eq!(net.holders(&job), 2);
+    net.restart(2);
+    net.run(Millis(3000));
+    let letter = net.take(1, "q.dead").expect("the letter has its copies");
+    assert_eq!(net.holders(&letter), 2);
+}

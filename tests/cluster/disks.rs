@@ -216,3 +216,17 @@ fn what_was_queued_is_queued_again_seconds_after_a_restart_unless_another_holder
     net.run(Millis(10_000));
     assert!(net.states(&leased).contains(&"queued".to_owned()), "{:?}", net.states(&leased));
 }
+
+#[test]
+fn another_node_keeps_an_acknowledgement_that_a_failing_disk_could_not_store() {
+    let mut net = Net::cluster(2);
+    net.turn_files_on(&[0, 1]);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 600");
+    net.control(0, Control::DiskFailing(true));
+    // The worker gets no answer, tries again, and then turns to the other node.
+    for place in [0, 0, 1] {
+        net.run(Millis(100));
+        net.tell(place, &format!("ACKJOB {job}"));
+    }
+    assert_eq!(net.nodes[1].engine.job_counts(), [0, 0, 0, 1]);
+}

@@ -203,3 +203,34 @@ fn a_poll_gets_a_job_whose_copy_its_node_has_lost() {
     net.run(Millis(50));
     assert_eq!(net.take(1, "q"), Some(job));
 }
+
+#[test]
+fn a_meeting_point_that_had_forgotten_a_node_hears_of_its_workers_at_once() {
+    let mut net = Net::cluster(3);
+    let seeker = net.nodes[1].engine.me();
+    net.forget(0, seeker);
+    let workers: Vec<_> = (0..20).map(|n| net.tell(1, &format!("GETJOB FROM q{n}"))).collect();
+    net.run(Millis(32_000));
+    net.meet(0, 1);
+    net.run(Millis(3000));
+    for (n, worker) in workers.into_iter().enumerate() {
+        net.add_job(2, &format!("ADDJOB q{n} hello 1000 REPLICATE 1"));
+        assert!(net.await_answer(1, worker, Millis(100)).is_some(), "queue {n}");
+    }
+}
+
+#[test]
+fn a_job_that_arrives_behind_its_nack_keeps_its_pause() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");
+    assert_eq!(net.take(0, "q"), Some(job.clone()));
+    let worker = net.tell(1, "GETJOB FROM q");
+    net.nodes[0].syncs_always = true;
+    net.let_disk_hang(0, true);
+    net.run_until(Millis(3000), |net| net.info(0).jobs_went == 1).expect("the lease runs out");
+    net.tell(0, &format!("NACK {job} DELAY 60"));
+    net.run(Millis(10));
+    net.let_disk_hang(0, false);
+    assert_eq!(net.await_answer(1, worker, Millis(50_000)), None);
+    assert!(net.await_answer(1, worker, Millis(15_000)).is_some());
+}

@@ -57,6 +57,8 @@ pub struct Node {
     pub file: Vec<(u8, Vec<u8>)>,
     /// Nothing gets to its disk at the moment; what waits for that.
     disk_hangs: bool,
+    /// As `appendfsync always`: every promise waits for a disk that hangs, not only those of SYNC.
+    pub syncs_always: bool,
     held: Vec<Held>,
 }
 
@@ -165,6 +167,7 @@ impl Net {
             last_reply: Hold::No,
             file: Vec::new(),
             disk_hangs: false,
+            syncs_always: false,
             held: Vec::new(),
         });
         self.nodes.len() - 1
@@ -343,7 +346,8 @@ impl Net {
         let records = effects.appended().map(|(kind, payload)| (kind, payload.to_vec()));
         self.nodes[place].file.extend(records);
         let mut saves = 0;
-        let waits = effects.hold() == Hold::Disk && self.nodes[place].disk_hangs;
+        let waits =
+            (effects.hold() == Hold::Disk || self.nodes[place].syncs_always) && self.nodes[place].disk_hangs;
         for effect in effects.iter() {
             match effect {
                 Effect::Reply { client, reply } => {
