@@ -178,12 +178,15 @@ fn ports_of_page(text: &str, first: u16) -> String {
 /// A line without what differs from run to run.
 fn comparable(line: &str) -> String {
     let line = examples::ids(line).iter().fold(line.to_owned(), |line, id| line.replace(id, "ID"));
-    let mut parts = Vec::new();
+    let is_port = |word: &str| (7711..7711 + PORTS).any(|port| word == port.to_string());
+    let mut parts: Vec<String> = Vec::new();
     for word in line.split_whitespace() {
         let core = word.trim_matches(|c: char| !c.is_ascii_digit());
         let is_number = core.len() >= 4 && core.chars().all(|c| c.is_ascii_digit());
-        let is_port = (7711..7711 + PORTS).any(|port| core == port.to_string());
-        parts.push(if is_number && !is_port { word.replace(core, "N") } else { word.to_owned() });
+        // Behind its port stands the process of a node, which may have any number.
+        let is_process = matches!(&parts[..], [first] if is_port(first)) && word.parse::<u32>().is_ok();
+        let differs = is_process || (is_number && !is_port(core));
+        parts.push(if differs { word.replace(core, "N") } else { word.to_owned() });
     }
     parts.join(" ")
 }
@@ -192,5 +195,6 @@ fn comparable(line: &str) -> String {
 fn lines_are_compared_without_ids_numbers_and_widths() {
     let id = "D-dcb833cf-8YL1NT17e9+wsA/09NqxscQI-05a1";
     assert_eq!(comparable(&format!("7711   41280  \"{id}\" 3")), "7711 N \"ID\" 3");
+    assert_eq!([comparable("7711 399 3"), comparable("7711 7712 3")], ["7711 N 3"; 2]);
     assert_eq!(comparable(&format!("[[\"q\",\"{id}\",\"b c\"]]")), "[[\"q\",\"ID\",\"b c\"]]");
 }
