@@ -561,7 +561,7 @@ impl Ledger {
             return "crossed the ack".to_owned();
         }
         // Lost packets can hold a delivery up until the next one has arrived.
-let (retry, passed) = (job.retry(), sent.abs_diff(job.lease_from));
+        let (retry, passed) = (job.retry(), sent.abs_diff(job.lease_from));
         // Clocks may differ by what drift and slewing allow, and the codec of RC1 tells spans in seconds.
         let crossed_renewal = job.renewed_late_at.is_some_and(|at| sent <= at + CALM_SLACK / 2);
         if passed + retry / 50 + 20 * MS >= retry || crossed_renewal {
