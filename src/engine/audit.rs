@@ -67,6 +67,9 @@ impl Engine {
         if job.awake_at > must_wake.max(self.now) {
             return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at));
         }
+        if let Some(node) = job.holders.union(job.confirmed).iter().find(|node| !self.nodes.has_row(*node)) {
+            return Err(format!("job {} names {node:?}, whose row is free", job.id));
+        }
         let waits = job.state == JobState::WaitReplication;
         if waits != self.pending.is_waited_for(index) {
             return Err(format!("job {} is {:?}, but its client disagrees", job.id, job.state));

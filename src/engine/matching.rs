@@ -428,6 +428,10 @@ impl Engine {
             self.meeting_points.moved = (!self.nodes.is_alone()).then_some(0);
             self.work_by(self.now);
         }
+        // A forgotten node has no share of any limit, and its row will be freed.
+        for side in &mut self.meeting_points.former_sides {
+            side.nodes = side.nodes.intersection(self.nodes.members());
+        }
     }
 
     fn note_former_side(&mut self) {

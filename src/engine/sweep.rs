@@ -134,6 +134,13 @@ impl Engine {
         self.begin_sweep();
     }
 
+    /// Those of a job's nodes that a new job, which follows from that job, may name too. The new job may get a slot that the
+    /// pass has left behind, so this does at once what the pass would do.
+    pub(super) fn inherit_nodes(&mut self, nodes: NodeSet) -> NodeSet {
+        self.sweep.referred = self.sweep.referred.union(nodes);
+        nodes.without(self.sweep.running.unwrap_or_default().forgotten)
+    }
+
     fn begin_sweep(&mut self) {
         if self.sweep.go_on_at.is_none() {
             self.sweep.go_on_at = Some(self.now);

@@ -216,7 +216,7 @@ impl Engine {
             let child = self.make(draft);
             let job = &mut self.jobs[child];
             job.ctime = ctime;
-            job.confirmed = job.confirmed.union(confirmed);
+            job.confirmed = job.confirmed.union(confirmed.intersection(job.holders));
             jobs.push(child);
         }
         jobs

@@ -150,3 +150,27 @@ fn a_job_is_done_for_its_other_holder_too_that_was_forgotten_and_is_back() {
     net.run(Millis(30_000));
     assert_eq!(net.take(1, "q"), None);
 }
+
+/// The pass that takes a forgotten node out of all jobs rests now and then. Meanwhile a job that the pass has yet to reach
+/// hands its holders down to a new job, in a slot that the pass has left behind.
+#[test]
+fn a_job_that_follows_from_another_does_not_inherit_a_forgotten_holder() {
+    for (options, command) in [("", "NACK % DEAD"), ("", "MOVE last other"), (" PREPARED 1h", "ENQUEUE %")] {
+        let mut net = Net::cluster(3);
+        if !options.is_empty() {
+            net.say(0, "QBIND last other");
+        }
+        let first = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1");
+        net.say(0, &format!("ADDJOBS q 1000 REPLICATE 3 BODIES{}", " x".repeat(250)));
+        let last = net.add_job(0, &format!("ADDJOB last x 1000 REPLICATE 3{options}"));
+        net.say(0, &format!("DELJOB {first}"));
+        net.kill(2);
+        net.forget(0, id(3));
+        net.run(Millis(1));
+        net.say(0, &command.replace('%', &last));
+        net.run(Millis(100));
+        let jobs = net.say(0, "JSCAN 0 BUSYLOOP REPLY all");
+        assert!(jobs.contains("last.dead") || jobs.contains("other"), "{command}");
+        assert!(!jobs.contains(&id(3).to_string()), "{command}");
+    }
+}

@@ -254,6 +254,11 @@ impl Cluster {
         strangers.fold(NodeSet::EMPTY, |set, (node, _)| set.union(NodeSet::only(node)))
     }
 
+    /// Whether a row belongs to a node: this one, a member, a stranger, or a forgotten node.
+    pub(in crate::engine) fn has_row(&self, node: NodeIndex) -> bool {
+        node == NodeIndex::MYSELF || self.table.get(node).is_some()
+    }
+
     /// Whether this row is kept only for the jobs that refer to a forgotten node.
     pub(in crate::engine) fn is_forgotten(&self, node: NodeIndex) -> bool {
         self.table.get(node).is_some_and(|row| row.standing == Standing::Forgotten)

@@ -138,17 +138,17 @@ impl Engine {
     pub(in super::super) fn make(&mut self, draft: Draft) -> JobIndex {
         let (expires_at, ctime) = (self.now + draft.ttl, self.new_ctime());
         let confirmed = if draft.kept_here { NodeSet::only(NodeIndex::MYSELF) } else { NodeSet::EMPTY };
-        let (slot, id) = match draft.id {
-            Some(id) => (None, id),
+        let (slot, id, others) = match draft.id {
+            Some(id) => (None, id, self.inherit_nodes(draft.holders)),
             None => {
                 let random_id = self.random_job_id(draft.ttl, !draft.retry.is_zero());
                 let (slot, id) = self.jobs.take_slot(&random_id);
-                (Some(slot), id)
+                (Some(slot), id, NodeSet::EMPTY)
             }
         };
         let job = Job {
             expires_at,
-            holders: draft.holders.without(NodeSet::only(NodeIndex::MYSELF)).union(confirmed),
+            holders: others.without(NodeSet::only(NodeIndex::MYSELF)).union(confirmed),
             confirmed,
             delay: draft.delay,
             retry: draft.retry,
