@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use super::Engine;
 use super::effect::{Effects, Outgoing};
 use super::input::ClientId;
-use super::job::JobIndex;
+use super::job::{JobFlags, JobIndex};
 use super::life::{Draft, Due, Then};
 use super::pending::Waiting;
 use super::persist::Hold;
@@ -73,16 +73,17 @@ impl Engine {
         if let Err(refusal) = self.check_tenants(queue, all) {
             return out.reply(client, Reply::Refused(refusal));
         }
+        let len = self.queues.find_queue(queue).map_or(0, |(_, queue)| Queue::len(queue));
+        if maxlen.is_some_and(|maxlen| (len + bodies.len()) as u64 > maxlen.get()) {
+            return out.reply(client, Reply::Refused(Refusal::QueueTooLong));
+        }
+        // No refusal may follow: the draft holds the name of the queue, and only a job gives that name back.
         let mut draft = Err(Refusal::OutOfMemory);
         self.draft(model, None, out, |_, checked, _| draft = checked);
         let draft = match draft {
             Ok(draft) => draft,
             Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
         };
-        let len = self.queues.find_queue(queue).map_or(0, |(_, queue)| Queue::len(queue));
-        if maxlen.is_some_and(|maxlen| (len + bodies.len()) as u64 > maxlen.get()) {
-            return out.reply(client, Reply::Refused(Refusal::QueueTooLong));
-        }
         // The draft has paid for one.
         self.charge_tenants(queue, all.jobs.saturating_sub(1));
         let jobs: Vec<JobIndex> = bodies
@@ -115,6 +116,9 @@ impl Engine {
         let (then, replication) = (Then::Batch(number), draft.replication);
         let waiting = self.waiting(then, draft.timeout, draft.replicate_min);
         for index in &jobs {
+            if replication == Replication::OnDisk {
+                self.jobs[*index].flags.insert(JobFlags::ON_DISK);
+            }
             self.await_copies(*index);
             self.pending.insert(*index, waiting);
             self.set_due(*index, Due::Never);
@@ -128,6 +132,10 @@ impl Engine {
         }
         for index in jobs {
             self.wait_for_copies(index, then, draft.timeout, replication, draft.replicate_min, out);
+            // If no other node can be asked, the first job settles the whole batch.
+            if !self.batches.by_number.contains_key(&number) {
+                break;
+            }
         }
     }
 
@@ -268,6 +276,8 @@ impl Engine {
         }
         let purged = self.is_image_purged(first, name);
         let name = self.queues.intern(&first.queue);
+        // The name must go again if none of the jobs is kept.
+        self.queues.retain(name);
         let holders = self.rows_of(&first.nodes);
         let mut kept = Vec::with_capacity(others.len() + 1);
         let first_body = Sibling { id: first.id, ctime: first.ctime, body: first.body.clone() };
@@ -281,6 +291,7 @@ impl Engine {
                 self.repl_job(sender, job.image(first), Confirm::Kept, out);
             }
         }
+        self.queues.release(name);
         if !kept.is_empty() {
             self.hold_replies(Hold::Policy);
             self.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: kept })), out);

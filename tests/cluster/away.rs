@@ -3,7 +3,7 @@
 use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::Net;
 use crate::talk::job_in;
 
 const FEW: &str = "-NOREPL Not enough reachable nodes for the requested replication level";
@@ -14,12 +14,6 @@ fn one_of_three_away() -> Net {
     net.kill(2);
     net.run(Millis(1));
     net
-}
-
-fn set_default_replicate_min(net: &mut Net, place: Place, copies: u16) {
-    net.nodes[place].settings.default_replicate_min = copies;
-    let settings = net.nodes[place].settings.clone();
-    net.control(place, Control::Settings(settings));
 }
 
 /// Disque 1.0-rc1 does so too; this server used to answer NOREPL after two milliseconds.
@@ -122,7 +116,7 @@ fn default_replicate_min_says_how_few_copies_are_enough() {
     (1..3).for_each(|place| net.kill(place));
     net.run(Millis(16_000));
     assert_eq!(net.say(0, "ADDJOB q hello 10000"), FEW, "two by default");
-    set_default_replicate_min(&mut net, 0, 1);
+    net.set_default_replicate_min(0, 1);
     let job = net.add_job(0, "ADDJOB q hello 10000 RETRY 60");
     assert_eq!(net.holders(&job), 1);
     assert_eq!(net.say(0, "ADDJOB q hello 10000 REPLICATE 2"), FEW, "a number is meant as it is said");
@@ -131,8 +125,22 @@ fn default_replicate_min_says_how_few_copies_are_enough() {
     net.run(Millis(1000));
     assert_eq!(net.holders(&job), 3);
     (0..2).for_each(|_| drop(net.take(0, "q")));
-    set_default_replicate_min(&mut net, 0, 3);
+    net.set_default_replicate_min(0, 3);
     net.kill(3);
     net.run(Millis(16_000));
     assert_eq!(net.say(0, "ADDJOB q hello 10000"), FEW, "as strict as REPLICATE 3");
+}
+
+#[test]
+fn a_batch_whose_jobs_travel_alone_does_with_one_copy_if_that_is_enough() {
+    let long = "x".repeat(600_000);
+    for rest in ["SYNC BODIES a b c".to_owned(), format!("BODIES {long} {long} c")] {
+        let mut net = Net::cluster(2);
+        net.turn_files_on(&[0, 1]);
+        net.set_default_replicate_min(0, 1);
+        net.kill(1);
+        net.run(Millis(1));
+        assert!(net.say(0, &format!("ADDJOBS q 1000 {rest}")).starts_with("*3 "));
+        assert_eq!(net.say(0, "QLEN q"), ":3");
+    }
 }

@@ -27,6 +27,11 @@ pub fn text_of(reply: &Reply, effects: &Effects) -> String {
 impl Net {
     /// A client connects to a node and sends a command; what it is answered is found with [`Net::answer`].
     pub fn tell(&mut self, place: Place, line: &str) -> ClientId {
+        self.try_to_tell(place, line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    }
+
+    /// The same for a command that may have wrong arguments.
+    pub fn try_to_tell(&mut self, place: Place, line: &str) -> Result<ClientId, String> {
         // A last argument in quotes may have blanks.
         let (plain, quoted) = line.strip_suffix('"').and_then(|line| line.split_once(" \"")).unzip();
         let words: Vec<&[u8]> = plain.unwrap_or(line).split(' ').chain(quoted).map(str::as_bytes).collect();
@@ -41,10 +46,11 @@ impl Net {
         let args = reader.args(&bytes);
         let spec = command::resolve(&CommandTable::new(), &args).expect("the command exists");
         let Runs::InEngine(parse) = spec.runs else { panic!("{line} runs in the shell") };
-        let request = parse(args).unwrap_or_else(|error| panic!("{line}: {:?}", error.text()));
+        let request =
+            parse(args).map_err(|error| String::from_utf8_lossy(error.text().as_ref()).into_owned())?;
         let client = self.new_client();
         self.step(place, Input::Request { client, request });
-        client
+        Ok(client)
     }
 
     /// The client's oldest answer that was not asked for yet.
@@ -113,6 +119,11 @@ impl Net {
     /// How many jobs all living nodes know.
     pub fn jobs(&self) -> usize {
         self.nodes.iter().filter(|node| node.up).map(|node| node.engine.job_count()).sum()
+    }
+
+    pub fn set_default_replicate_min(&mut self, place: Place, copies: u16) {
+        self.nodes[place].settings.default_replicate_min = copies;
+        self.control(place, Control::Settings(self.nodes[place].settings.clone()));
     }
 
     /// Makes a node short of memory, so that it keeps no new copies, or ends that.
