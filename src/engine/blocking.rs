@@ -270,6 +270,8 @@ impl Engine {
         }
         if self.queues.queue(name).is_some_and(Queue::lacks_permit) {
             self.ask_for_permits(name, 1, out);
+            // Unless the client waits, the end of the step withdraws its wish. Else the next permit would go to nobody.
+            self.ready.push(name);
         }
         self.queues.queue(name).is_some_and(Queue::has_next)
     }

@@ -21,7 +21,7 @@ use super::policy::QueuePolicy;
 use super::reply::{Moved, Refusal};
 use super::request::PauseState;
 use crate::types::extras::{PLACE, PRIORITY};
-use crate::types::{Comings, EndReason, Ended, Holdups, UnixMillis};
+use crate::types::{Comings, EndReason, Ended, Holdups, Millis, UnixMillis};
 use discipline::Discipline;
 use lanes::Lanes;
 use rules::Rules;
@@ -361,6 +361,11 @@ impl Queue {
     pub(super) fn iter_rev<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
         let by_priority = self.discipline.iter().flat_map(|discipline| discipline.iter_rev(jobs));
         self.lanes.iter_rev(jobs).chain(by_priority)
+    }
+
+    /// When the queue may be removed if it stays unused, and if queues go after this idle time.
+    pub(super) fn removable_at(&self, idle: Millis) -> UnixMillis {
+        (self.last_access + idle).max(self.limiter().map_or(UnixMillis(0), Limiter::busy_until))
     }
 
     /// Whether nothing holds the queue but its age.

@@ -247,7 +247,7 @@ impl QueueTable {
         if !queue.is_unused() {
             return true;
         }
-        let due = queue.last_access + IDLE_TIME;
+        let due = queue.removable_at(IDLE_TIME);
         if due <= now {
             self.remove_queue(id);
         } else {
@@ -260,7 +260,7 @@ impl QueueTable {
     /// Removes the queue in this slot if it is unused and was not accessed for `idle`; true if it was removed.
     pub(super) fn remove_if_idle(&mut self, slot: usize, now: UnixMillis, idle: Millis) -> bool {
         let Some((id, queue)) = self.slot(slot) else { return false };
-        let remove = queue.is_unused() && now.since(queue.last_access) >= idle;
+        let remove = queue.is_unused() && queue.removable_at(idle) <= now;
         if remove {
             self.remove_queue(id);
         }

@@ -132,3 +132,37 @@ fn a_node_that_reaches_a_failing_home_counts_for_that_home_only() {
         assert!(most <= 104, "{most} jobs in ten seconds");
     }
 }
+
+#[test]
+fn a_slow_rate_holds_although_the_queue_is_idle_between_two_jobs() {
+    let mut net = Net::of(1);
+    net.say(0, "QCONF SET q rate 1/h");
+    let job = net.add_job(0, "ADDJOB q x 0");
+    assert_eq!(net.take(0, "q"), Some(job.clone()));
+    net.say(0, &format!("ACKJOB {job}"));
+    net.run(Millis(1_800_000));
+    let job = net.add_job(0, "ADDJOB q x 0");
+    assert_eq!(net.take(0, "q"), None);
+    net.run(Millis(1_800_000));
+    assert_eq!(net.take(0, "q"), Some(job.clone()));
+    net.say(0, &format!("ACKJOB {job}"));
+    net.run(Millis(3_600_000));
+    assert_eq!(net.nodes[0].engine.queue_count(), 0, "the queue goes when its rate allows the next job");
+}
+
+#[test]
+fn a_worker_that_does_not_wait_gets_the_jobs_that_the_rate_allows() {
+    for (nodes, place) in [(1, 0), (3, 0), (3, 1), (3, 2)] {
+        for from in ["FROM q", "COUNT 5 FROM q", "FROM PATTERN q*"] {
+            let mut net = Net::cluster(nodes);
+            net.say(0, "QCONF SET q rate 1/s");
+            net.say(0, &format!("ADDJOBS q 1000 BODIES{}", " x".repeat(40)));
+            let (end, mut jobs) = (net.now + Millis(20_000), 0);
+            while net.now < end {
+                net.run(Millis(230));
+                jobs += net.say(place, &format!("GETJOB NOHANG {from}")).matches(" D-").count();
+            }
+            assert!((15..=21).contains(&jobs), "{jobs} jobs at node {place} of {nodes}, {from}");
+        }
+    }
+}

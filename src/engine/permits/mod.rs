@@ -166,6 +166,11 @@ impl Limiter {
         self.permits == 0 && self.said.used == 0 && self.office.used() == 0
     }
 
+    /// Until when the queue must stay, or a slow rate would begin anew.
+    pub(super) fn busy_until(&self) -> UnixMillis {
+        self.office.busy_until()
+    }
+
     /// The home may have lost its books, or be another one.
     pub(super) fn doubt_home(&mut self) {
         self.home = None;

@@ -134,6 +134,11 @@ impl Office {
         is_wanted.then(|| UnixMillis(self.next_due.saturating_sub(AHEAD).div_ceil(NANOS_PER_MS)))
     }
 
+    /// Until when the permits that were given count against the rate.
+    pub(in super::super) fn busy_until(&self) -> UnixMillis {
+        UnixMillis(self.next_due / NANOS_PER_MS)
+    }
+
     fn next_in_turn(&self) -> Option<NodeId> {
         let open = |node: &NodeId| self.accounts[node].is_open();
         let after = self.accounts.keys().filter(|node| Some(**node) > self.last).find(|node| open(node));
