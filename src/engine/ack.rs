@@ -234,6 +234,9 @@ impl Engine {
         } else {
             NodeSet::EMPTY
         };
+        if !hear_of_success.is_empty() {
+            self.refuse_late_letter(&id);
+        }
         self.tell_trace(members, id, out);
         self.tell_all(hear_of_success, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
         self.tell_all(members.without(hear_of_success), id, Notice::DelJob, out);
@@ -256,6 +259,9 @@ impl Engine {
         let Some(index) = self.jobs.find(&id) else {
             // A copy of it may still be on its way here.
             self.recently_removed.insert(id, self.now);
+            if done && !id.is_at_least_once() {
+                self.refuse_late_letter(&id);
+            }
             if nodes_known > 0 {
                 self.name_possible_takers(sender, id, out);
             }

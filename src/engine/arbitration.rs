@@ -20,18 +20,16 @@ impl Engine {
     /// WILLQUEUE: another holder is about to queue the job.
     pub(super) fn will_queue(&mut self, sender: NodeIndex, id: JobId, out: &mut Effects) {
         let Some(index) = self.jobs.find(&id) else { return self.answer_for_the_gone(sender, id, out) };
-        let now = self.now;
-        let job = &mut self.jobs[index];
+        self.note_holder(index, sender);
+        let (now, job) = (self.now, &self.jobs[index]);
         match job.state {
             JobState::WaitReplication => {}
             JobState::Acked => self.tell_of_ack(sender, index, out),
             JobState::Queued => {
-                job.holders.insert(sender);
                 // To all: the other holders are about to ask too.
                 self.tell_that_queued(index, Counts::NONE, out);
             }
             JobState::Active => {
-                job.holders.insert(sender);
                 // The lease of a worker of this node lasts.
                 if job.is_leased(now) {
                     self.tell(sender, id, Notice::Working, out);
@@ -56,13 +54,15 @@ impl Engine {
     ) {
         let Some(index) = self.jobs.find(&id) else { return self.disown(sender, id, out) };
         let job = &self.jobs[index];
-        match job.state {
+        // One node has an at-most-once job. This one was it, and has handed it on since.
+        if job.is_at_most_once() && job.state != JobState::Acked && !job.holders.contains(sender) {
+            return;
+        }
+        self.note_holder(index, sender);
+        match self.jobs[index].state {
             JobState::Acked => return self.tell_of_ack(sender, index, out),
-            // One node has an at-most-once job. This one was it, and has handed it on since.
-            _ if job.is_at_most_once() && !job.holders.contains(sender) => return,
             // It only says that it has queued the job some time ago, and did not hear that a worker here has it.
             JobState::Active if counts == Counts::NONE && self.jobs[index].is_leased(self.now) => {
-                self.jobs[index].holders.insert(sender);
                 self.count(index, counts, totals);
                 return self.tell(sender, id, Notice::Working, out);
             }
@@ -76,8 +76,7 @@ impl Engine {
                 self.take_out_of_queue(index);
             }
         }
-        let job = &mut self.jobs[index];
-        job.holders.insert(sender);
+        let job = &self.jobs[index];
         if job.state == JobState::Active {
             if job.flags.contains(JobFlags::PARKED) {
                 self.is_queued_elsewhere(index);
@@ -117,7 +116,7 @@ impl Engine {
             JobState::WaitReplication => {}
             JobState::Active | JobState::Queued => {
                 self.take_out_of_queue(index);
-                self.jobs[index].holders.insert(sender);
+                self.note_holder(index, sender);
                 if self.jobs[index].flags.contains(JobFlags::PARKED) {
                     self.is_queued_elsewhere(index);
                 }
@@ -157,6 +156,15 @@ impl Engine {
     /// PAUSE: a node that has no map of policies was told to pause a queue everywhere.
     pub(super) fn pause_message(&mut self, queue: &[u8], input: bool, output: bool) {
         self.pause_here(queue, PauseState { input, output });
+    }
+
+    /// A node speaks as a holder of a job that is not over. That node must hear of the job's end, also after a restart of this one.
+    fn note_holder(&mut self, index: JobIndex, node: NodeIndex) {
+        let job = &mut self.jobs[index];
+        if job.state != JobState::Acked && !job.holders.contains(node) {
+            job.holders.insert(node);
+            self.mark_changed(index, Change::Holders);
+        }
     }
 
     /// Whether this node keeps a job that the sender has queued too.

@@ -110,6 +110,7 @@ impl Outgoing {
     /// the step appends is as safe as the operator wants it.
     pub fn is_promise(&self) -> bool {
         match self {
+            Outgoing::Notice { job, notice: Notice::Enqueue { .. } } => !job.is_at_least_once(),
             Outgoing::Notice { notice, .. } => {
                 matches!(notice, Notice::GotJob | Notice::GotAck { .. } | Notice::DelJob)
             }

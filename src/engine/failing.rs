@@ -273,6 +273,13 @@ impl Engine {
         self.create(draft, then, out);
     }
 
+    /// A worker has done an at-most-once job that this node does not hold. The job's dead letter may be on its way here, and
+    /// then no node holds that letter.
+    #[cold]
+    pub(super) fn refuse_late_letter(&mut self, job: &JobId) {
+        self.recently_removed.insert(successor_of(job, Derivation::DeadLetter), self.now);
+    }
+
     /// A worker has done a job. If it was given up meanwhile, its dead letter is withdrawn, unless somebody has that already.
     pub(super) fn withdraw_letter(&mut self, job: &JobId, out: &mut Effects) {
         if !self.jobs.has_dead_letters() {

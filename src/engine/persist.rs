@@ -8,10 +8,10 @@
 
 use std::borrow::Cow;
 
-use super::Engine;
 use super::effect::{Appended, Effects};
 use super::job::{Job, JobIndex};
 use super::request::JobState;
+use super::{Engine, QueueId};
 use crate::aof::{Acked, JobRecord, Record, Standing};
 use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, NodeSet, UnixMillis};
 
@@ -112,7 +112,11 @@ impl Engine {
     #[inline]
     pub(super) fn log_removal(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        if self.persist.on && job.state != JobState::WaitReplication && job.expires_at > self.now {
+        // A start drops expired jobs unasked, unless their queue wants dead letters of them.
+        let would_return = || {
+            job.expires_at > self.now || (job.queue != QueueId::NONE && self.policy(job.queue).dead_expired)
+        };
+        if self.persist.on && job.state != JobState::WaitReplication && would_return() {
             self.persist.log.add(&Record::Forgotten { id: job.id }, Hold::Policy);
         }
     }

@@ -126,6 +126,9 @@ impl Engine {
     pub(super) fn is_queued_elsewhere(&mut self, index: JobIndex) {
         if self.jobs.extras(&self.jobs[index]).get(PREPARED).is_some() {
             self.commit(index);
+            // The time of the next question, which may be an hour away, counts no more.
+            let due = if self.jobs[index].is_at_most_once() { Due::Never } else { Due::HandedOn };
+            self.set_due(index, due);
         }
     }
 

@@ -95,7 +95,9 @@ impl Engine {
     fn restore_job(&mut self, record: JobRecord<'_>) {
         let JobRecord { image, requeue_at } = record;
         let name = self.queues.find(&image.queue);
-        if image.expires_at <= self.now || self.is_image_purged(&image, name) {
+        // The timer makes a dead letter of a job that has expired meanwhile, if its queue wants that.
+        let is_over = image.expires_at <= self.now && !self.policy_by_name(name, &image.queue).dead_expired;
+        if is_over || self.is_image_purged(&image, name) {
             if let Some(index) = self.jobs.find(&image.id) {
                 self.drop_restored(index);
             }
@@ -218,7 +220,7 @@ impl Engine {
         let mut queued: Vec<(Ctime, JobIndex)> = Vec::new();
         let mut waiting = Vec::new();
         self.jobs.scan(0, usize::MAX, |index, job| {
-            if restoring.was_queued(index) && may_be_queued(job, requeueing) {
+            if restoring.was_queued(index) && job.expires_at > self.now && may_be_queued(job, requeueing) {
                 queued.push((job.ctime, index));
             } else {
                 waiting.push(index);

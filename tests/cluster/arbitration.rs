@@ -1,6 +1,7 @@
 //! One delivery: WILLQUEUE, QUEUED, WORKING (docs/protocol/jobs.md).
 
-use disque::types::Millis;
+use disque::bus::{Counts, Message, Notice};
+use disque::types::{JobId, Millis};
 
 use crate::net::Net;
 
@@ -226,4 +227,26 @@ fn a_holder_of_rc1_is_put_off_until_the_very_end_of_a_pause() {
     net.delivered.clear();
     net.run(Millis(400));
     assert!(net.delivered.contains_key("WORKING"), "{:?}", net.delivered);
+}
+
+/// The winner of the comparison lost, in a crash, the record that it had handed the job to the other node.
+#[test]
+fn two_nodes_that_have_both_queued_a_job_remember_each_other_as_holders() {
+    for first in 0..2 {
+        let mut net = Net::cluster(2);
+        net.turn_files_on(&[0, 1]);
+        let job = net.add_job(first, "ADDJOB q hello 1000 REPLICATE 1");
+        let (header, from) = (net.nodes[1 - first].engine.header(), net.nodes[1 - first].ip);
+        let notice = Notice::Queued { counts: Counts::NONE, totals: None };
+        net.inject(
+            first,
+            from,
+            &header,
+            Message::Notice { job: JobId::parse(job.as_bytes()).expect("an ID"), notice },
+        );
+        assert_eq!(net.show(first, &job, "nodes-delivered").as_deref(), Some("2"));
+        net.kill(first);
+        let again = net.restart_from_file(first);
+        assert_eq!(net.show(again, &job, "nodes-delivered").as_deref(), Some("2"));
+    }
 }

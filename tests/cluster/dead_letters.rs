@@ -271,3 +271,34 @@ fn a_leaving_node_waits_with_a_letter_for_a_node_that_restarts() {
     let letter = net.take(1, "q.dead").expect("the letter has its copies");
     assert_eq!(net.holders(&letter), 2);
 }
+
+#[test]
+fn a_job_that_expires_while_its_node_is_down_becomes_one_letter() {
+    let mut net = Net::cluster(1);
+    net.turn_files_on(&[0]);
+    net.say(0, "QCONF SET q dead-expired yes");
+    net.add_job(0, "ADDJOB q earlier 0 TTL 1");
+    net.add_job(0, "ADDJOB q later 0 TTL 10");
+    net.run(Millis(2000));
+    let letter = net.take(0, "q.dead").expect("the letter of the earlier job");
+    net.say(0, &format!("ACKJOB {letter}"));
+    net.kill(0);
+    net.run(Millis(20_000));
+    let place = net.restart_from_file(0);
+    assert_eq!(net.take(place, "q"), None);
+    net.run(Millis(10));
+    let letters = net.say(place, "QPEEK q.dead 10");
+    assert!(letters.starts_with("*1 ") && letters.contains("later"), "{letters}");
+}
+
+#[test]
+fn success_withdraws_the_letter_of_an_at_most_once_job_on_its_way_to_another_node() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
+    assert_eq!(net.take(0, "q"), Some(job.clone()));
+    bury(&mut net, 0, &job);
+    let worker = net.tell(1, "GETJOB TIMEOUT 500 FROM q.dead");
+    net.run_until(Millis(400), |net| net.jobs() == 0).expect("the letter travels");
+    net.say(1, &format!("ACKJOB {job}"));
+    assert_eq!(net.await_answer(1, worker, Millis(1000)).as_deref(), Some("*-1"));
+}

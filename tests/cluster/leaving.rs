@@ -320,3 +320,19 @@ fn a_job_that_comes_back_to_a_node_that_left_is_acknowledged_at_its_taker() {
     net.run(Millis(1000));
     assert_eq!(net.holders(&job), 0);
 }
+
+#[test]
+fn an_at_most_once_job_is_set_free_elsewhere_only_when_the_file_says_that_it_has_left() {
+    let mut net = Net::cluster(2);
+    net.turn_files_on(&[0, 1]);
+    net.nodes[0].syncs_always = true;
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
+    net.say(0, "CLUSTER LEAVING yes");
+    net.run_until(Millis(2000), |net| net.jobs() == 2).expect("the other node gets a copy");
+    net.let_disk_hang(0, true);
+    net.run(Millis(100));
+    assert_eq!(net.take(1, "q"), None, "after a crash the leaving node would deliver the job too");
+    net.let_disk_hang(0, false);
+    net.run(Millis(100));
+    assert_eq!(net.take(1, "q"), Some(job));
+}

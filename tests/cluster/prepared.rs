@@ -1,4 +1,4 @@
-//! A prepared job is given up only after its questions were asked.
+//! How long prepared jobs wait: for their questions, and after their commit.
 
 use disque::types::Millis;
 
@@ -26,4 +26,15 @@ fn a_prepared_job_ends_after_fifteen_questions() {
     assert_eq!(net.holders(&job), 1);
     net.run(Millis(2000));
     assert_eq!(net.holders(&job), 0);
+}
+
+#[test]
+fn after_the_commit_the_other_holders_wait_for_the_retry_time_and_not_for_the_next_question() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 0 RETRY 5 PREPARED 1h");
+    assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+    net.run(Millis(10));
+    net.kill(1);
+    net.run(Millis(7000));
+    assert_eq!(net.take(0, "q"), Some(job));
 }
