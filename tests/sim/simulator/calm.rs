@@ -82,9 +82,14 @@ impl World {
         } else {
             if self.now >= self.calm_since + PATIENCE && !std::mem::replace(&mut self.counted, true) {
                 self.count_holders();
-
-                // A CRON SET that a cut has held up may have come after the clients' CRON DEL.
-                (0..self.nodes.len()).for_each(|node| self.say(node, "CRON DEL beat"));
+            }
+            // A CRON SET that a cut has held up may come long after the clients' CRON DEL.
+            for node in 0..self.nodes.len() {
+                if self.counted
+                    && self.nodes[node].engine.as_ref().is_some_and(|engine| engine.active_schedules() > 0)
+                {
+                    self.say(node, "CRON DEL beat");
+                }
             }
             let agreed = self.put_in_order(true);
             let is_whole = agreed && self.now >= self.calm_since + PATIENCE;

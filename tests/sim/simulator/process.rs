@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use disque::bus::{self, Features, FrameReader, Header, Message, Notice};
 use disque::command::reply::{self, ReplyContext};
 use disque::command::{self, CommandError, CommandTable, Runs};
-use disque::engine::{ClientId, Effect, Effects, Input, LinkId, Outgoing, Reply, SendTo, Via};
+use disque::engine::{ClientId, Effect, Effects, Engine, Input, LinkId, Outgoing, Reply, SendTo, Via};
 use disque::resp::{Next, Output, Protocol, RequestReader, write};
 use disque::types::Args;
 
@@ -422,7 +422,11 @@ impl World {
                     let before = self.unfinished_jobs(node);
                     let at_stake = only_in(&message);
                     self.step(node, Input::Message { via, header: &header, message });
-                    if !self.nodes[node].runs() {
+                    // A node that has forgotten the sender does not read its messages.
+                    let knows_sender = |engine: &Engine| {
+                        engine.known_nodes().nodes.iter().any(|line| line.id == header.sender)
+                    };
+                    if !at_stake.is_empty() && !self.nodes[node].engine.as_ref().is_some_and(knows_sender) {
                         at_stake.iter().for_each(|job| self.ledger.excuse(job));
                     }
                     if let Some(job) = confirmed.filter(|_| self.unfinished_jobs(node) < before) {
@@ -470,7 +474,7 @@ impl World {
         let now = self.now;
         let slow = self.net.slow[node];
         let state = &mut self.nodes[node];
-        let Some(at) = state.engine.as_ref().and_then(disque::engine::Engine::next_deadline) else { return };
+        let Some(at) = state.engine.as_ref().and_then(Engine::next_deadline) else { return };
         let time = state.clock.when(now, at) + slow;
         if time < state.wake_at {
             state.wake_at = time;

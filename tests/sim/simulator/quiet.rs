@@ -28,10 +28,13 @@ impl World {
         // Workers that come and go are told of for each of their queues, and again as long as they wait.
         let queues =
             self.plan.queues + super::plays::of(&self.plan).map_or(0, |play| play.queues().len() as u64);
+        // The workers of the calm also wait for dead letters, and for the jobs of keys and schedules.
+        let further_queues = self.plan.queues + super::names::QUEUES.len() as u64;
         // An offer that was repeated to another node than the meeting point is called for once in vain.
         let stale_offers = nodes * others.saturating_sub(1);
-        let words =
-            nodes * pings + queues * (nodes * others + stale_offers + 2 * (said.requests - before.requests));
+        let words = nodes * pings
+            + further_queues * nodes
+            + queues * (nodes * others + stale_offers + 2 * (said.requests - before.requests));
         let sums = [
             ("heartbeats", said.heartbeats - before.heartbeats, 2 * nodes * pings),
             ("other messages", said.others - before.others, words),
