@@ -9,8 +9,7 @@ use super::Engine;
 use super::effect::Effects;
 use super::input::ClientId;
 use super::reply::{JobEnd, Reply};
-use super::request::{JobState, WaitJob};
-use super::traces::ended_unseen;
+use super::request::WaitJob;
 use crate::types::{JobId, Millis, UnixMillis};
 
 /// The first pause between two looks at jobs that this node does not hold; it doubles.
@@ -169,11 +168,8 @@ impl Engine {
         if let Some(trace) = self.traces.get(&id) {
             return JobEnd::Ended(trace.extras.clone());
         }
-        match self.jobs.find(&id).map(|index| self.jobs[index].state) {
-            None => JobEnd::Unknown,
-            Some(JobState::Acked) => JobEnd::Ended(ended_unseen()),
-            Some(_) => JobEnd::Open,
-        }
+        let Some(index) = self.jobs.find(&id) else { return JobEnd::Unknown };
+        self.ended_unseen(index).map_or(JobEnd::Open, JobEnd::Ended)
     }
 
     /// Answers the clients whose jobs ended in this step.

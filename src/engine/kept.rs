@@ -16,8 +16,9 @@ use crate::bus::{Features, Message};
 use crate::types::extras::{ATTRIBUTES, KEPT, KEY, KEY_MARK_LEN, Pairs};
 use crate::types::{Ctime, EndReason, Extras, Filter, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// The longest body that is kept: with it a trace still fits into a record.
+/// The longest body that is kept, and the longest name of its queue: with both and a result a trace still fits into a record.
 const LONGEST_BODY: usize = 128 * 1024;
+const LONGEST_NAME: usize = 32 * 1024;
 /// How long other nodes may take to answer.
 const PATIENCE: Millis = Millis(1000);
 /// After so many bytes an answer ends, and tells that there is more.
@@ -175,8 +176,8 @@ impl Engine {
     pub(super) fn note_kept(&self, index: JobIndex, why: EndReason, trace: &mut Extras<'static>) {
         let job = &self.jobs[index];
         let is_kept = matches!(why, EndReason::Acknowledged | EndReason::Expired | EndReason::Distributed);
-        let Some(queue) = self.queue_name_of(job).filter(|_| is_kept && job.body.len() <= LONGEST_BODY)
-        else {
+        let fits = |queue: &[u8]| job.body.len() <= LONGEST_BODY && queue.len() <= LONGEST_NAME;
+        let Some(queue) = self.queue_name_of(job).filter(|queue| is_kept && fits(queue)) else {
             return;
         };
         let extras = self.jobs.extras(job);

@@ -354,7 +354,7 @@ impl Engine {
                 | Request::AddUnique(_)
                 | Request::Enqueue { .. }
                 | Request::Nack { .. }
-        );
+        ) || matches!(request, Request::Cron(cron) if matches!(**cron, CronRequest::Run { .. }));
         let is_refused = adds && self.is_short_of_memory();
         if is_refused {
             out.reply(client, Reply::Refused(Refusal::OutOfMemory));

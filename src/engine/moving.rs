@@ -164,12 +164,15 @@ impl Engine {
         }
         task.is_running = !self.nodes.is_alone() && self.now.since(task.last_job_at) < DONE_AFTER;
         if task.is_running {
-            let (message, pause) = match &mut task.matches {
-                Some(matches) => (matches.begin_again(&task.from), matches::ASK_EVERY),
-                None => (Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS }, ASK_EVERY),
+            let (nodes, message, pause) = match &mut task.matches {
+                Some(matches) => (self.able_to_tell(), matches.begin_again(&task.from), matches::ASK_EVERY),
+                None => {
+                    let message = Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS };
+                    (self.nodes.members(), message, ASK_EVERY)
+                }
             };
             task.next_at = self.now + pause;
-            self.send_all(self.nodes.members(), &message, out);
+            self.send_all(nodes, &message, out);
         }
     }
 

@@ -15,6 +15,7 @@ use super::pieces::Sieve;
 use super::reply::Reply;
 use super::request::{JobState, Order};
 use crate::bus::Message;
+use crate::types::extras::PREPARED;
 use crate::types::{JobId, JobSearch, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How many slots one piece looks at, and how many jobs it sees to at most.
@@ -194,7 +195,8 @@ impl Engine {
             }
             return waits;
         }
-        self.queue(index, Cause::Command, out)
+        // Only ENQUEUE with the job's ID says that its transaction is committed.
+        self.jobs.extras(&self.jobs[index]).get(PREPARED).is_none() && self.queue(index, Cause::Command, out)
     }
 
     fn report_done(&mut self, asked_by: NodeIndex, number: u64, done: u64, out: &mut Effects) {

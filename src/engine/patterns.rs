@@ -10,7 +10,7 @@ use super::Engine;
 use super::effect::{Effects, Outgoing};
 use super::input::ClientId;
 use super::job::QueueId;
-use super::reply::Reply;
+use super::reply::{Refusal, Reply};
 use super::request::{GetByPattern, Wait, With};
 use crate::bus::{Features, Message};
 use crate::types::{Ctime, Millis, NodeIndex, UnixMillis};
@@ -50,6 +50,7 @@ impl Engine {
             Wait::Moment if !self.can_poll() => self.now,
             // Long enough to hear of the queues of other nodes, and to fetch a job from one.
             Wait::Moment => self.now + LOOK_EVERY + LOOK_EVERY,
+
             Wait::Forever => UnixMillis::NEVER,
             Wait::For(span) => self.now + span,
         };
@@ -76,12 +77,17 @@ impl Engine {
         if wait.deadline <= self.now {
             return out.reply(client, Reply::NoJob);
         }
-        for name in self.names_elsewhere(&wait.prefix, out) {
+        if self.nodes.is_leaving() {
+            return out.reply(client, Reply::Refused(Refusal::Leaving));
+        }
+        // The queues of other nodes have jobs, so the empty queues of this node make room for them.
+        let elsewhere = self.names_elsewhere(&wait.prefix, out);
+        queues.truncate(MOST_QUEUES - elsewhere.len());
+        for name in elsewhere {
             let id = self.queues.intern(&name);
             self.queues.open(id, self.now);
             queues.push(id);
         }
-        queues.truncate(MOST_QUEUES);
         let until = wait.deadline.min(self.now + LOOK_EVERY);
         self.wait_in_lines(client, queues, until, wait, out);
     }

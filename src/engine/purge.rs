@@ -175,6 +175,7 @@ impl Engine {
         } else if self.is_counted_here(index) {
             self.end(index, EndReason::Purged);
         } else {
+            self.leave_trace(index, EndReason::Purged);
             self.drop_record(index);
         }
     }
@@ -193,18 +194,14 @@ impl Engine {
 
     /// Ends these jobs everywhere. Returns how many were known here and not over yet.
     pub(super) fn cancel(&mut self, ids: &[JobId], out: &mut Effects) -> i64 {
-        let mut count = 0;
         self.hold_replies(Hold::Policy);
-        for id in ids {
-            count += i64::from(self.acknowledge_by_id(*id, EndReason::Cancelled, out));
-        }
         self.jobs_were_cancelled(ids);
         for node in self.nodes.those_with(Features::SKIPS).iter() {
-            // Whichever node the worker asks.
+            // Whichever node the worker asks. First, so that the holders know why the jobs end.
             let message = Message::Cancelled { jobs: ids.to_vec() };
             self.send(node, Outgoing::Other(Box::new(message)), out);
         }
-        count
+        ids.iter().map(|id| i64::from(self.acknowledge_by_id(*id, EndReason::Cancelled, out))).sum()
     }
 
     /// CANCELLED: an operator has ended these jobs.

@@ -7,8 +7,8 @@
 use super::Engine;
 use super::effect::Effects;
 use super::kept::{AGAIN, KeptJob, KeptRows, Reader};
-use super::reply::Reply;
-use super::request::{AddJob, AddUnique, ReadKept, ReplayJobs, Replication, Unique};
+use super::reply::{Refusal, Reply};
+use super::request::{AddJob, AddUnique, OnceAdded, ReadKept, ReplayJobs, Replication, Unique};
 use crate::types::extras::ATTRIBUTES;
 use crate::types::{BodyArg, Ctime, Extras, Filter, Millis, Span32, UnixMillis};
 
@@ -20,7 +20,7 @@ const LOOK_EVERY: Millis = Millis(5);
 const PAUSE: Millis = Millis(1000);
 /// For how long a replay can be repeated without doubling what is done already.
 const REPEATABLE: Millis = Millis(86_400_000);
-/// How many replays that have ended can still be asked about.
+/// How many replays a node knows, running or ended.
 const MOST_TASKS: usize = 100;
 
 /// One REPLAY.
@@ -49,6 +49,8 @@ enum Stage {
     Adding {
         next: Option<Ctime>,
         jobs: u64,
+        /// How many of them do not exist yet.
+        missing: u64,
     },
     Ended,
 }
@@ -76,7 +78,10 @@ impl Engine {
             ReplayJobs::Start { from, to, into, filter, name } => {
                 known.into_iter().for_each(|at| drop(self.replays.remove(at)));
                 if self.replays.len() >= MOST_TASKS {
-                    self.replays.remove(0);
+                    match self.replays.iter().position(|task| task.stage == Stage::Ended) {
+                        Some(at) => drop(self.replays.remove(at)),
+                        None => return Reply::Refused(Refusal::TooManyReplays),
+                    }
                 }
                 self.last_replay += 1;
                 let name = name.map_or_else(|| self.now.0.to_string().into_bytes(), <[u8]>::to_vec);
@@ -116,17 +121,17 @@ impl Engine {
             }
             match task.stage {
                 Stage::Reading | Stage::Ended => continue,
-                _ if is_short || self.searches.has_unasked() => {
+                _ if is_short || self.searches.adds_for_replay(task.number) => {
                     task.look_at = self.now + if is_short { PAUSE } else { LOOK_EVERY };
                     continue;
                 }
-                Stage::Adding { .. } if std::mem::take(&mut self.searches.refused_unasked) > 0 => {
+                Stage::Adding { missing: 1.., .. } => {
                     // Once more: those that were added are known.
                     task.look_at = self.now + PAUSE;
                     task.stage = Stage::Ready;
                     continue;
                 }
-                Stage::Adding { next, jobs } => {
+                Stage::Adding { next, jobs, .. } => {
                     task.replayed += jobs;
                     let Some(next) = next.filter(|next| *next <= task.to) else {
                         task.stage = Stage::Ended;
@@ -143,6 +148,15 @@ impl Engine {
         }
     }
 
+    /// One more job of the page at hand exists.
+    pub(super) fn job_was_replayed(&mut self, number: u64) {
+        if let Some(task) = self.replays.iter_mut().find(|task| task.number == number)
+            && let Stage::Adding { missing, .. } = &mut task.stage
+        {
+            *missing = missing.saturating_sub(1);
+        }
+    }
+
     /// A page was read: adds a job for each row.
     pub(super) fn replay_rows(
         &mut self,
@@ -156,13 +170,12 @@ impl Engine {
         if task.stage != Stage::Reading {
             return;
         }
-        task.stage = Stage::Adding { next, jobs: rows.len() as u64 };
+        task.stage = Stage::Adding { next, jobs: rows.len() as u64, missing: rows.len() as u64 };
         task.look_at = self.now + LOOK_EVERY;
         let (into, name, is_same) = (task.into.clone(), task.name.clone(), task.into == task.queue);
         self.work_by(self.now + LOOK_EVERY);
-        self.searches.refused_unasked = 0;
         for ((_, id), bytes) in rows {
-            let Some(kept) = KeptJob::read(&bytes) else { continue };
+            let kept = KeptJob::read(&bytes).expect("a reading takes only rows that it can read");
             let mut extras = Extras::NONE;
             if !kept.attributes.is_empty() {
                 extras.set(ATTRIBUTES, kept.attributes);
@@ -182,7 +195,9 @@ impl Engine {
                 replication: Replication::Sync,
                 extras,
             };
-            let unique = Unique { key, window: Some(REPEATABLE), is_cause: true, ..Unique::default() };
+            let once_added = Some(OnceAdded::Replayed { task: number });
+            let unique =
+                Unique { key, window: Some(REPEATABLE), is_cause: true, once_added, ..Unique::default() };
             self.add_unique(None, AddUnique { job, unique }, out);
         }
     }

@@ -371,6 +371,8 @@ pub enum Refusal {
     IsMoving,
     /// MOVE is at work on as many queues as it can.
     TooManyMoves,
+    /// The same for REPLAY.
+    TooManyReplays,
     /// CRON: there is no schedule with this name.
     NoSchedule,
     /// There is no room for more values of QCONF.

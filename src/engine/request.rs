@@ -241,6 +241,11 @@ pub enum OnceAdded {
         /// What came out of it.
         result: Option<Box<[u8]>>,
     },
+    /// A replay has one more job.
+    Replayed {
+        /// The number of the replay.
+        task: u64,
+    },
     /// A schedule has had its job for this time.
     ScheduleRan {
         /// The name of the schedule.

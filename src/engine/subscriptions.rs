@@ -89,7 +89,7 @@ impl Engine {
         let is_used = queue.take_sign_of_workers() || self.queues.in_flight(id) > 0;
         if is_used {
             let message = Message::Match { queue: name.to_vec().into(), word: Matching::InUse };
-            self.send_all(self.nodes.members(), &message, out);
+            self.send_all(self.able_to_tell(), &message, out);
         }
         let hears_all =
             !self.nodes.misses_members() && self.able_to_tell().contains_all(self.nodes.members());

@@ -8,14 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Engine;
 use super::effect::{Effects, Outgoing};
-use super::job::{Job, JobIndex};
+use super::job::{Job, JobFlags, JobIndex};
 use super::kept::KeptIndex;
 use super::key_index::{KeyIndex, mark_of};
 use super::reply::JobDetails;
 use super::request::JobState;
+use super::successor::successor_of;
 use crate::bus::{Features, Message};
 use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, RESULT, WINDOW};
-use crate::types::{Ctime, EndReason, Extras, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{
+    Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis,
+};
 
 /// How long a trace stays that no KEEP asked for.
 const SHORT_KEEP: Millis = Millis(60_000);
@@ -137,20 +140,38 @@ impl Traces {
     }
 }
 
-/// What is known of a job that was acknowledged and has left no trace.
-pub(super) fn ended_unseen() -> Extras<'static> {
-    let mut extras = Extras::NONE;
-    extras.set(ENDED, EndReason::Acknowledged.word().as_bytes());
-    extras
-}
-
 impl Engine {
+    /// Why a job has ended of which this node knows only that it is over, and whether a worker is known to have done it.
+    pub(super) fn likely_end(&self, id: &JobId, by_worker: bool) -> EndReason {
+        let goes_on = |why| self.remembers(&successor_of(id, why));
+        match by_worker {
+            false if self.cancelled.contains(id, self.now) => EndReason::Cancelled,
+            false if goes_on(Derivation::DeadLetter) => EndReason::Dead,
+            false if goes_on(Derivation::Move) => EndReason::Moved,
+            _ => EndReason::Acknowledged,
+        }
+    }
+
+    /// What is known of a job that is over and has left no trace; `None` if the job is not over.
+    pub(super) fn ended_unseen(&self, index: JobIndex) -> Option<Extras<'static>> {
+        let job = Some(&self.jobs[index]).filter(|job| job.state == JobState::Acked)?;
+        let mut extras = Extras::NONE;
+        extras.set(ENDED, self.likely_end(&job.id, job.flags.contains(JobFlags::DONE)).word().as_bytes());
+        Some(extras)
+    }
+
     /// A job is over: leaves its trace, if somebody is to see it.
     #[inline]
     pub(super) fn leave_trace(&mut self, index: JobIndex, why: EndReason) {
-        if self.jobs[index].has_extras() || !self.end_waits.is_empty() {
+        if self.may_leave_trace(index) {
             self.leave_wanted_trace(index, why);
         }
+    }
+
+    /// False for most jobs, whose end nobody is to see.
+    #[inline]
+    pub(super) fn may_leave_trace(&self, index: JobIndex) -> bool {
+        self.jobs[index].has_extras() || !self.end_waits.is_empty()
     }
 
     fn leave_wanted_trace(&mut self, index: JobIndex, why: EndReason) {
@@ -288,7 +309,11 @@ impl Engine {
                 // The sender may know no more of the job than its ID.
                 self.note_key(index, &mut extras);
                 self.note_queue(index, &mut extras);
-                self.note_kept(index, EndReason::Acknowledged, &mut extras);
+                let why = EndReason::ALL.iter().find(|why| extras.get(ENDED) == Some(why.word().as_bytes()));
+                // The record of a job that is over has no body any more.
+                if let Some(why) = why.filter(|_| self.jobs[index].state != JobState::Acked) {
+                    self.note_kept(index, *why, &mut extras);
+                }
                 self.keep_of(index).unwrap_or(left)
             }
             None if self.end_waits.is_waited_for(&id) => left.min(SHORT_KEEP),
@@ -302,11 +327,8 @@ impl Engine {
         if self.traces.get(&id).is_some() {
             return self.tell_trace(NodeSet::only(sender), id, out);
         }
-        let extras = match self.jobs.find(&id).map(|index| self.jobs[index].state) {
-            None => return,
-            Some(JobState::Acked) => ended_unseen(),
-            Some(_) => Extras::NONE,
-        };
+        let Some(index) = self.jobs.find(&id) else { return };
+        let extras = self.ended_unseen(index).unwrap_or(Extras::NONE);
         let message = Message::Trace { job: id, left: SHORT_KEEP, extras };
         self.send(sender, Outgoing::Other(Box::new(message)), out);
     }

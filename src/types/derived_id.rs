@@ -47,7 +47,9 @@ impl JobId {
             .chain_update(queue)
             .finalize();
         let random = *hash.first_chunk().expect("SHA-256 has 32 bytes");
-        JobId::new(self.node_prefix(), random, Millis(u64::MAX), self.is_at_least_once())
+        // A question is repeated until somebody answers, also if its job may be delivered only once.
+        let is_at_least_once = self.is_at_least_once() || matches!(why, Derivation::Question);
+        JobId::new(self.node_prefix(), random, Millis(u64::MAX), is_at_least_once)
     }
 }
 

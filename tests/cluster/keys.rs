@@ -167,3 +167,10 @@ fn nodes_that_know_no_keys_get_no_copies() {
     let answer = net.say(0, "ADDJOB q body 500 REPLICATE 3 DEDUP more");
     assert!(answer.starts_with("-NOREPL"), "{answer}");
 }
+
+#[test]
+fn a_key_gets_any_number_of_jobs_in_one_millisecond() {
+    let mut net = Net::cluster(1);
+    let jobs: BTreeSet<String> = (0..10).map(|_| net.add_job(0, "ADDJOB q x 0 DEDUP k REPLACE")).collect();
+    assert_eq!((jobs.len(), net.jobs()), (10, 1));
+}

@@ -55,3 +55,12 @@ fn two_halves_that_move_a_job_to_different_queues_have_one_job_afterwards() {
     assert_eq!(left.len(), 1, "{left:?}");
     assert_eq!(net.holders(&job), 0, "{:?}", net.states(&job));
 }
+
+#[test]
+fn a_move_with_a_filter_asks_only_nodes_that_know_filters() {
+    let mut net = Net::cluster(3);
+    net.turn_rc1(1, true);
+    assert_eq!(net.say(0, "MOVE q other WHERE n=1"), "+OK");
+    net.run(Millis(100));
+    assert_eq!(net.delivered["NEEDMATCHES"], 1);
+}

@@ -24,3 +24,22 @@ fn a_worker_gets_jobs_of_queues_that_only_other_nodes_know() {
     let answer = net.await_answer(2, worker, Millis(5000)).expect("an answer");
     assert!(answer.contains("news.new"), "{answer}");
 }
+
+#[test]
+fn a_leaving_node_sends_the_worker_away() {
+    let mut net = Net::cluster(2);
+    net.say(0, "CLUSTER LEAVING yes");
+    assert!(net.say(0, "GETJOB FROM PATTERN news.*").starts_with("-LEAVING"));
+    assert_eq!(net.say(0, "GETJOB NOHANG FROM PATTERN news.*"), "*-1");
+}
+
+#[test]
+fn a_thousand_empty_queues_do_not_hide_a_job_at_another_node() {
+    let mut net = Net::of(2);
+    let names: String = (0..1000).map(|number| format!(" news.{number}")).collect();
+    net.say(0, &format!("GETJOB TIMEOUT 1 FROM{names}"));
+    net.add_job(1, "ADDJOB news.far body 1000 REPLICATE 1");
+    net.meet(0, 1);
+    net.run(Millis(3000));
+    assert!(net.say(0, "GETJOB TIMEOUT 900 FROM PATTERN news.*").contains("news.far"));
+}

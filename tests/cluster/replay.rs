@@ -13,7 +13,7 @@ fn with_kept_jobs(nodes: usize, jobs: usize) -> Net {
     net.run(Millis(2000));
     for number in 0..jobs {
         let place = number % nodes;
-        let job = net.add_job(place, &format!("ADDJOB q {number} 1000 REPLICATE 2"));
+        let job = net.add_job(place, &format!("ADDJOB q {number} 1000 REPLICATE {}", nodes.min(2)));
         assert_eq!(net.say(place, &format!("ACKJOB {job}")), ":1");
     }
     net.run(Millis(5000));
@@ -75,5 +75,43 @@ fn a_replay_that_is_cut_off_and_repeated_delivers_each_job_once() {
         }
         assert_eq!(done.len(), 60, "cut off after {span} ms");
         assert_eq!(done.into_iter().collect::<BTreeSet<_>>().len(), 60);
+    }
+}
+
+#[test]
+fn a_replay_repeats_its_refused_jobs_while_another_replay_runs() {
+    let mut net = with_kept_jobs(1, 3);
+    net.say(0, "PAUSE again in");
+    net.say(0, "REPLAY q INTO again");
+    net.say(0, "REPLAY other");
+    net.run(Millis(100));
+    assert!(net.say(0, "REPLAY other STATE").contains("ended"));
+    net.say(0, "PAUSE again none");
+    net.run(Millis(2000));
+    assert_eq!(work(&mut net, 0, "again"), [0, 1, 2]);
+}
+
+#[test]
+fn a_hundred_later_replays_do_not_end_one_that_runs() {
+    let mut net = with_kept_jobs(1, 3);
+    net.say(0, "PAUSE again in");
+    net.say(0, "REPLAY q INTO again");
+    let answers: Vec<String> = (0..100).map(|number| net.say(0, &format!("REPLAY other{number}"))).collect();
+    assert!(answers[99].starts_with("-ERR 100 queues"), "{}", answers[99]);
+    net.run(Millis(100));
+    assert!(net.say(0, "REPLAY other99").contains("name"));
+    assert!(net.say(0, "REPLAY q STATE").contains("running"));
+}
+
+#[test]
+fn no_holder_keeps_the_body_of_a_job_that_was_cancelled_or_goes_on_elsewhere() {
+    for (place, command) in
+        [(0, "CANCEL %"), (1, "CANCEL %"), (2, "CANCEL %"), (0, "NACK % DEAD"), (0, "MOVE q other")]
+    {
+        let mut net = with_kept_jobs(3, 0);
+        let job = net.add_job(0, "ADDJOB q 1 1000 REPLICATE 2");
+        net.say(place, &command.replace('%', &job));
+        net.run(Millis(100));
+        assert_eq!(net.say(0, "QREAD q"), "*0", "{command} at node {place}");
     }
 }

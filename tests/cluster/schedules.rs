@@ -118,3 +118,12 @@ fn two_sides_of_a_cut_add_the_same_job() {
     assert!(ids[0].contains("D-"), "{ids:?}");
     assert_eq!(ids[0], ids[1]);
 }
+
+#[test]
+fn cron_run_adds_no_job_while_the_memory_is_full() {
+    let mut net = Net::cluster(1);
+    net.say(0, "CRON SET report EVERY 1h QUEUE q BODY x");
+    net.set_short_of_memory(0, true);
+    net.control(0, disque::engine::Control::ShellMemory(net.nodes[0].settings.maxmemory));
+    assert!(net.say(0, "CRON RUN report").starts_with("-OOM"));
+}

@@ -17,6 +17,9 @@ const TENANT_FULL: &str =
 const TENANT_TOO_FAST: &str = "FULL Tenant adds jobs too fast (tenant-rate of QCONF), try later";
 const TOO_MANY_NODES: &str =
     "ERR This node knows 63 other nodes, the most there can be; forget one with CLUSTER FORGET";
+const TOO_MANY_MOVES: &str = "ERR The jobs of 100 queues are being moved already; wait until one is done, or stop one with MOVE queue STOP";
+const TOO_MANY_REPLAYS: &str =
+    "ERR 100 queues are being replayed already; wait until one is done, or stop one with REPLAY queue STOP";
 const POLICIES_FULL: &str =
     "ERR There is no room for more values, which may take 4 MB in all; remove some with QCONF DEL";
 
@@ -60,9 +63,8 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::IsMoving => {
             "ERR The jobs of this queue are being moved already; stop that with MOVE queue STOP"
         }
-        Refusal::TooManyMoves => {
-            "ERR The jobs of 100 queues are being moved already; wait until one is done, or stop one with MOVE queue STOP"
-        }
+        Refusal::TooManyMoves => TOO_MANY_MOVES,
+        Refusal::TooManyReplays => TOO_MANY_REPLAYS,
         Refusal::NoSchedule => "ERR There is no schedule with this name; CRON LIST shows all",
         Refusal::PoliciesFull => POLICIES_FULL,
         Refusal::TopicAtMostOnce => "ERR Jobs of a topic are delivered at least once; leave RETRY 0 away",

@@ -65,7 +65,9 @@ impl Engine {
             }
             return false;
         }
-        self.leave_trace(index, EndReason::Acknowledged);
+        if self.may_leave_trace(index) {
+            self.leave_trace(index, self.likely_end(&self.jobs[index].id, by_worker));
+        }
         self.take_out_of_queue(index);
         self.set_state(index, JobState::Acked);
         let job = &mut self.jobs[index];

@@ -15,6 +15,8 @@ mod show;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use rand::Rng as _;
+
 use super::Engine;
 use super::effect::Effects;
 use super::input::ClientId;
@@ -104,8 +106,6 @@ pub(super) struct Searches {
     unheard: NodeSet,
     /// How many jobs were added that had a key, and how often there was one already.
     pub(super) totals: KeyTotals,
-    /// How many jobs for which no client asked could not be added, since somebody has looked.
-    pub(super) refused_unasked: u64,
 }
 
 /// Totals since the start.
@@ -131,9 +131,14 @@ impl Searches {
         self.bytes
     }
 
-    /// Whether a job is being added for which no client asked.
-    pub(super) fn has_unasked(&self) -> bool {
-        self.by_key.values().any(|search| search.askers.iter().any(|asker| asker.client.is_none()))
+    /// Whether a job of the replay with this number is being added.
+    pub(super) fn adds_for_replay(&self, number: u64) -> bool {
+        self.by_key.values().flat_map(|search| &search.askers).any(|asker| match &asker.wish {
+            Wish::Add(addition) => {
+                matches!(addition.unique.once_added, Some(OnceAdded::Replayed { task }) if task == number)
+            }
+            Wish::Show | Wish::Cancel => false,
+        })
     }
 
     /// How many clients wait.
@@ -425,8 +430,8 @@ impl Engine {
         let queue = search.queue.clone();
         search.stage = Stage::Creating;
         let id = if search.is_used || search.replaced.is_some() {
-            // No minute begins with it.
-            let number = now.0 + u64::from(now.0.is_multiple_of(SAME_ID));
+            // By chance, since a key may get many jobs in one millisecond. No minute begins with an odd number.
+            let number = self.ids.next_u64() | 1;
             JobId::with_key(&queue, &search.key, number, search.id.is_at_least_once())
         } else {
             search.id
@@ -524,16 +529,16 @@ impl Engine {
                 self.hold_replies(super::Hold::Policy);
                 self.ack_job(*id, result.as_deref(), out);
             }
+            Some(OnceAdded::Replayed { task }) => self.job_was_replayed(*task),
             Some(OnceAdded::ScheduleRan { schedule, time }) => {
                 self.schedule_ran(schedule, *time, Some(job), out);
             }
         }
     }
 
-    fn answer_key(&mut self, client: Option<ClientId>, reply: Reply, out: &mut Effects) {
-        match client {
-            Some(client) => out.reply(client, reply),
-            None => self.searches.refused_unasked += u64::from(matches!(reply, Reply::Refused(_))),
+    fn answer_key(&self, client: Option<ClientId>, reply: Reply, out: &mut Effects) {
+        if let Some(client) = client {
+            out.reply(client, reply);
         }
     }
 
