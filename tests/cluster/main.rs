@@ -2,6 +2,11 @@
 //! of a job on several nodes.
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
+#[path = "../support/budget.rs"]
+mod budget;
+#[path = "../support/chance.rs"]
+mod chance;
+
 mod acks;
 mod arbitration;
 mod away;
@@ -10,6 +15,7 @@ mod copies;
 mod dead_letters;
 mod disks;
 mod edges;
+mod ends;
 mod extras;
 mod failing;
 mod faults;
@@ -24,6 +30,7 @@ mod leaving;
 mod limits;
 mod load;
 mod matching;
+mod medley;
 mod moves;
 mod moving;
 mod net;

@@ -98,6 +98,8 @@ pub struct Net {
     /// Pairs between which nothing passes, not even a refusal; in this direction.
     cuts: BTreeSet<(Place, Place)>,
     pub lose: Option<Box<Loses>>,
+    /// Whether a message may be lost, as in a server, since its receiver has not said on a new link that it knows such messages.
+    pub drops_unknown: bool,
     /// Frames delivered, by name.
     pub delivered: BTreeMap<&'static str, usize>,
 }
@@ -265,7 +267,10 @@ impl Net {
     /// Lets time pass.
     pub fn run(&mut self, span: Millis) {
         let end = self.now + span;
+        let mut turns_at_once = 0;
         while let Some(at) = self.next_time().filter(|at| *at <= end) {
+            turns_at_once = if at > self.now { 0 } else { turns_at_once + 1 };
+            assert!(turns_at_once < 10_000, "a node spins");
             self.now = self.now.max(at);
             self.turn();
         }
@@ -442,7 +447,9 @@ impl Net {
             header.features = Some(features);
         }
         let now = self.now + self.nodes[sender].skew;
-        assert!(writer.push(&header, &message, now), "the peer knows {}", message.name());
+        if !writer.push(&header, &message, now) {
+            return assert!(self.drops_unknown, "the peer knows {}", message.name());
+        }
         self.nodes[sender].frames_sent += 1;
         self.nodes[sender].bytes_sent += writer.pending();
         let wire = match to {

@@ -7,7 +7,7 @@
 //!
 //! | file | duty |
 //! | --- | --- |
-//! | `chance.rs` | random numbers |
+//! | `../../support/chance.rs` | random numbers |
 //! | `clock.rs` | the clocks of a node |
 //! | `plan.rs`, `addresses.rs` | what a seed draws in advance |
 //! | `world.rs` | the queue of events |
@@ -34,6 +34,7 @@
 
 mod addresses;
 mod calm;
+#[path = "../../support/chance.rs"]
 pub mod chance;
 mod client;
 mod clock;

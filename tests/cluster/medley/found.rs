@@ -1,0 +1,30 @@
+//! The shortest scripts of faults that medleys have found. Other phrases make other medleys of the same seeds; these scripts stay.
+
+use super::stage::play;
+
+#[test]
+fn a_limited_queue_survives_forget_and_reset() {
+    play("3 nodes; 0 forget 2; 0 GETJOB TIMEOUT 900 FROM a.dead; 0 QCONF SET * rate 2/s");
+    play("3 nodes; 0 CLUSTER RESET SOFT; 0 GETJOB TIMEOUT 900 FROM a; 0 QCONF SET * in-flight 1");
+}
+
+#[test]
+fn a_refused_batch_leaves_no_name_of_a_queue_behind() {
+    play("1 nodes; 0 ADDJOBS a 3000 MAXLEN 1 BODIES body1 body2");
+}
+
+#[test]
+fn the_id_of_a_question_tells_that_the_question_may_come_again() {
+    play(
+        "1 nodes; 0 ADDJOB a body1 0 RETRY 0 PREPARED 2s; 0 wait 3000; 0 GETJOB FROM a.check; 0 NACK $taken0",
+    );
+}
+
+#[test]
+fn the_longest_trace_can_be_read_from_the_file() {
+    let (body, result) = ("x".repeat(128 << 10), "r".repeat(64 << 10));
+    for queue in [32 << 10, 64 << 10].map(|len| "q".repeat(len)) {
+        let job = format!("0 ADDJOB {queue} {body} 0; 0 ACKJOB $any0 RESULT {result}");
+        play(&format!("1 nodes; 0 QCONF SET * keep 1h keep-body yes; {job}; 0 restart"));
+    }
+}

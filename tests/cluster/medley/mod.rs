@@ -1,0 +1,60 @@
+//! Medleys: random commands of all features on the same few queues, with faults in between.
+//!
+//! A storm of the simulator holds one feature to all its promises. A medley mixes the features, and demands less:
+//!
+//! 1. No node panics or spins, and `Engine::audit` finds nothing.
+//! 2. Every client gets exactly one answer, unless it hangs up or its node dies.
+//! 3. In the end no node holds a job.
+//! 4. If no step may destroy a job, workers get the body of every confirmed job.
+//! 5. If no step is a fault, no worker gets a job a second after its acknowledgement, or a `RETRY 0` job twice.
+//!
+//! `DISQUE_MEDLEYS=5000..9000 cargo test --test cluster random_medleys` tries other seeds. A failure prints its shortest script.
+//! `DISQUE_MEDLEY` plays one script or seed, and prints all answers.
+
+mod found;
+mod phrases;
+mod stage;
+
+use std::ops::Range;
+use std::panic::catch_unwind;
+
+/// What went wrong in a script, if anything did.
+fn failure(script: &[String]) -> Option<String> {
+    let panic = catch_unwind(|| stage::play(&script.join("; "))).err()?;
+    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
+    Some(text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default())
+}
+
+/// Leaves out steps, many at a time at first, as long as the script still fails. The first step makes the cluster, and stays.
+fn shrink(mut script: Vec<String>) -> Vec<String> {
+    for width in [64, 16, 4, 2, 1, 1] {
+        for start in (1..script.len()).step_by(width).rev() {
+            let shorter = [&script[..start], &script[script.len().min(start + width)..]].concat();
+            if failure(&shorter).is_some() {
+                script = shorter;
+            }
+        }
+    }
+    script
+}
+
+fn seeds() -> Range<u64> {
+    let Ok(range) = std::env::var("DISQUE_MEDLEYS") else { return 0..u64::from(crate::budget::tries(1000)) };
+    let ends = range.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    ends.unwrap_or_else(|| panic!("DISQUE_MEDLEYS is a range such as 0..100, not {range}"))
+}
+
+#[test]
+fn random_medleys_break_nothing() {
+    if let Ok(script) = std::env::var("DISQUE_MEDLEY") {
+        return stage::play(&script.parse().map_or(script, |seed| phrases::script(seed).join("; ")));
+    }
+    let reports = seeds().filter_map(|seed| {
+        let script = phrases::script(seed);
+        failure(&script)?;
+        let script = shrink(script);
+        Some(format!("medley {seed}: {}\n    {}", failure(&script)?, script.join("; ")))
+    });
+    let reports: Vec<String> = reports.take(10).collect();
+    assert!(reports.is_empty(), "\n{}", reports.join("\n"));
+}
