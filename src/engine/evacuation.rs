@@ -160,13 +160,21 @@ impl Engine {
             JobState::WaitReplication => {}
             // It goes when all holders have heard of the acknowledgement. Who is away would deliver the job again.
             JobState::Acked => {}
-            JobState::Active if job.flags.contains(JobFlags::PARKED) && job.is_at_most_once() => {
+            JobState::Active if self.is_spare_copy(index) => {
                 if self.now.since(job.ctime.millis()) > PARKING {
                     self.drop_record(index);
                 }
             }
             JobState::Active | JobState::Queued => self.copy_elsewhere(index, out),
         }
+    }
+
+    /// Whether this is a copy of an at-most-once job that no node has set free. A prepared job stays parked after that, too.
+    fn is_spare_copy(&self, index: JobIndex) -> bool {
+        let job = &self.jobs[index];
+        job.is_at_most_once()
+            && job.flags.contains(JobFlags::PARKED)
+            && (job.flags.contains(JobFlags::ANNOUNCED) || !self.stands_apart(index))
     }
 
     /// The nodes that jobs can be given to.

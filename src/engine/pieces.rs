@@ -278,9 +278,7 @@ impl Engine {
         match (job.state, part) {
             (JobState::Queued | JobState::WaitReplication, _) | (_, Some(ActiveJob::Working)) => true,
             (JobState::Active, Some(ActiveJob::Delayed)) if !job.flags.contains(JobFlags::ANNOUNCED) => true,
-            (JobState::Active, Some(_)) => {
-                !job.is_shared() || self.is_first_of(job.holders.intersection(reachable), job.id)
-            }
+            (JobState::Active, Some(_)) => !job.is_shared() || self.acts_for_holders(job, reachable),
             (JobState::Active, None) | (JobState::Acked, _) => false,
         }
     }

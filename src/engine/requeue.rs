@@ -76,7 +76,7 @@ impl Engine {
     pub(super) fn is_counted_here(&self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
         let done = job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED);
-        !done && (!job.is_shared() || self.is_first_of(job.holders.intersection(self.live_nodes()), job.id))
+        !done && (!job.is_shared() || self.acts_for_holders(job, self.live_nodes()))
     }
 
     fn on_active_timer(&mut self, index: JobIndex, out: &mut Effects) {

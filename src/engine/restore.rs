@@ -263,8 +263,14 @@ impl Engine {
                 return earliest;
             }
             // A wall clock that was set back must not postpone a job: it waits no longer than when it was new.
+            let born = birth(job.id, job.expires_at);
+            let may_be_set_back = self.now < reached.max(job.ctime.millis());
             let longest = match job.flags.contains(JobFlags::HELD) {
-                true => job.requeue_at.since(birth(job.id, job.expires_at).unwrap_or(reached)),
+                true => job.requeue_at.since(born.unwrap_or(reached)),
+                // A worker may have asked for more than the retry time.
+                false if job.flags.contains(JobFlags::DELIVERED) && !may_be_set_back => {
+                    job.requeue_at.since(self.now)
+                }
                 false => Millis(job.delay.millis().0 + job.retry.millis().0 + jitter.0),
             };
             let latest = self.now + longest;

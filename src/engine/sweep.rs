@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use super::Engine;
 use super::effect::Effects;
-use super::job::{JobFlags, JobIndex};
+use super::job::{Job, JobFlags, JobIndex};
 use super::life::pause_left;
 use super::request::JobState;
 use crate::bus::{Counts, Message, Notice, compare_for_job};
@@ -314,6 +314,11 @@ impl Engine {
             .iter()
             .filter(|node| *node != NodeIndex::MYSELF)
             .all(|node| compare_for_job(id, me, self.nodes.id(node)) == Ordering::Greater)
+    }
+
+    /// Whether this node does a task that one of the job's holders must do, if these other nodes could do it too.
+    pub(super) fn acts_for_holders(&self, job: &Job, others: NodeSet) -> bool {
+        self.is_first_of(self.nodes.without_leaving(job.holders.intersection(others)), job.id)
     }
 
     /// Looks later whether the copies of a job, whose producer did not wait for them, exist.

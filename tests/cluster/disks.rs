@@ -230,3 +230,19 @@ fn another_node_keeps_an_acknowledgement_that_a_failing_disk_could_not_store() {
     }
     assert_eq!(net.nodes[1].engine.job_counts(), [0, 0, 0, 1]);
 }
+
+#[test]
+fn a_lease_that_is_longer_than_the_retry_time_outlasts_a_restart() {
+    for options in ["", " DEDUP key"] {
+        let mut net = Net::cluster(1);
+        net.turn_files_on(&[0]);
+        let job = net.add_job(0, &format!("ADDJOB q hello 0 RETRY 2{options}"));
+        net.say(0, "GETJOB LEASE 60 FROM q");
+        net.kill(0);
+        let place = net.restart_from_file(0);
+        net.run(Millis(59_000));
+        assert_eq!(net.take(place, "q"), None);
+        net.run(Millis(2000));
+        assert_eq!(net.take(place, "q"), Some(job));
+    }
+}

@@ -336,3 +336,30 @@ fn an_at_most_once_job_is_set_free_elsewhere_only_when_the_file_says_that_it_has
     net.run(Millis(100));
     assert_eq!(net.take(1, "q"), Some(job));
 }
+
+#[test]
+fn a_prepared_at_most_once_job_goes_to_another_node_and_stays_prepared() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0 PREPARED 1h");
+    net.say(0, "CLUSTER LEAVING yes");
+    net.run(Millis(20_000));
+    assert_eq!(net.states(&job), ["-", "active"]);
+    assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+    assert_eq!(net.take(1, "q"), Some(job));
+}
+
+#[test]
+fn no_holder_leaves_a_task_to_a_node_that_has_given_its_copies_away() {
+    let mut net = Net::cluster(3);
+    net.say(0, "QCONF SET q dead-expired yes");
+    for _ in 0..20 {
+        let job = net.add_job(0, "ADDJOB q hello 1000 TTL 60");
+        net.take(0, "q");
+        net.say(0, &format!("NACK {job} DELAY 50"));
+    }
+    net.say(2, "CLUSTER LEAVING yes");
+    net.run(Millis(5000));
+    assert_eq!(net.say(1, "ENQUEUE IN q STATE retrying"), ":20");
+    net.run(Millis(60_000));
+    assert!(net.say(0, "QLEN q.dead GLOBAL").starts_with("*2 :20 "));
+}

@@ -248,6 +248,12 @@ impl Cluster {
         alive.fold(NodeSet::only(NodeIndex::MYSELF), |set, node| set.union(NodeSet::only(node)))
     }
 
+    /// These nodes without the other nodes that leave: those give their copies away, although jobs go on naming them.
+    pub(in crate::engine) fn without_leaving(&self, nodes: NodeSet) -> NodeSet {
+        let leaving = nodes.iter().filter(|node| self.table.get(*node).is_some_and(|row| row.leaving));
+        leaving.fold(nodes, |set, node| set.without(NodeSet::only(node)))
+    }
+
     /// Nodes that are no members, and that jobs name as holders.
     pub(in crate::engine) fn strangers(&self) -> NodeSet {
         let strangers = self.table.iter().filter(|(_, row)| row.standing == Standing::Stranger);
