@@ -246,7 +246,7 @@ pub enum Message<'a> {
     NeedMatches {
         /// Their queue.
         queue: Box<[u8]>,
-        /// The text of the filter.
+        /// The text of the filter; empty for all jobs.
         filter: Box<[u8]>,
     },
     /// "Queue those of these jobs that are prepared": the sender holds none of them.

@@ -366,8 +366,10 @@ impl Engine {
             self.give_up(index, Refusal::GoneBeforeReplicated, out);
         } else {
             let job = &self.jobs[index];
-            if job.state != JobState::Acked && job.flags.contains(JobFlags::DELIVERED) {
-                // It was acknowledged at a node that does not hold it.
+            // A client has ended it at a node that does not hold it.
+            if job.state != JobState::Acked && self.cancelled.contains(&id, self.now) {
+                self.leave_trace(index, EndReason::Cancelled);
+            } else if job.state != JobState::Acked && job.flags.contains(JobFlags::DELIVERED) {
                 self.leave_trace(index, EndReason::Acknowledged);
             }
             self.drop_record(index);

@@ -75,7 +75,7 @@ impl Engine {
                 self.moves.push(Task {
                     from: from.into(),
                     to: to.map(Into::into),
-                    matches: filter.as_deref().cloned().map(Matches::new),
+                    matches: filter.as_deref().map(|filter| Matches::new(Some(filter.clone()))),
                     left: *count,
                     rate: *rate,
                     moved: 0,
@@ -163,16 +163,23 @@ impl Engine {
             return;
         }
         task.is_running = !self.nodes.is_alone() && self.now.since(task.last_job_at) < DONE_AFTER;
-        if task.is_running {
-            let (nodes, message, pause) = match &mut task.matches {
-                Some(matches) => (self.able_to_tell(), matches.begin_again(&task.from), matches::ASK_EVERY),
-                None => {
-                    let message = Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS };
-                    (self.nodes.members(), message, ASK_EVERY)
-                }
-            };
-            task.next_at = self.now + pause;
-            self.send_all(nodes, &message, out);
+        if !task.is_running {
+            return;
+        }
+        task.next_at = self.now + matches::ASK_EVERY;
+        if let Some(matches) = &mut task.matches {
+            return self.send_all(self.able_to_tell(), &matches.begin_again(&task.from), out);
+        }
+        self.send_all(
+            self.nodes.members(),
+            &Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS },
+            out,
+        );
+        if self.now.since(task.last_job_at) < matches::ASK_EVERY {
+            task.next_at = self.now + ASK_EVERY;
+        } else {
+            // NEEDJOBS brings only jobs that a worker may get, and so none of a paused queue.
+            self.send_all(self.able_to_tell(), &matches::request(&task.from, None), out);
         }
     }
 

@@ -36,7 +36,9 @@ pub(super) fn successor_of(job: &JobId, why: Derivation) -> JobId {
 
 impl Engine {
     /// The job that takes the place of this one: the same body, on as many nodes, and if possible on the same ones.
-    pub(super) fn draft_successor(&mut self, index: JobIndex, next: Successor<'_>) -> Draft {
+    pub(super) fn draft_successor(&mut self, index: JobIndex, mut next: Successor<'_>) -> Draft {
+        let queue = self.queues.intern(next.queue);
+        self.policy(queue).add_keep(&mut next.extras);
         let job = &self.jobs[index];
         let replicate = u16::from(job.replicate);
         let (id, body, holders) = (successor_of(&job.id, next.why), job.body.clone(), job.holders);
@@ -44,7 +46,7 @@ impl Engine {
         Draft {
             id: Some(id),
             holders,
-            queue: self.queues.intern(next.queue),
+            queue,
             body,
             extras: next.extras,
             ttl: next.ttl,

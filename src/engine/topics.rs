@@ -19,7 +19,7 @@ use super::policy::PolicyField;
 use super::reply::{Refusal, Reply};
 use super::request::{AddJob, JobState, Replication, TopicRequest};
 use super::tenants::Usage;
-use crate::types::extras::{KEEP, MAX_TARGETS, PREPARED, Pairs, TARGETS};
+use crate::types::extras::{MAX_TARGETS, PREPARED, Pairs, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Body, Derivation, EndReason, Filter, Millis, Span32};
 
@@ -108,9 +108,7 @@ impl Engine {
         // The queue keeps its policy at hand, and with it the filters.
         let name = name.unwrap_or_else(|| self.queues.intern(request.queue));
         let policy = self.queues.open(name, self.now).policy.clone();
-        if !policy.keep.is_zero() && request.extras.get(KEEP).is_none() {
-            request.extras.set(KEEP, &policy.keep.millis().0.to_le_bytes());
-        }
+        policy.add_keep(&mut request.extras);
         if policy.bindings.is_empty() {
             return Ok(retry);
         }
@@ -198,7 +196,7 @@ impl Engine {
             if self.remembers(&id) {
                 continue;
             }
-            let draft = Draft {
+            let mut draft = Draft {
                 id: Some(id),
                 holders,
                 queue: self.queues.intern(queue),
@@ -213,6 +211,7 @@ impl Engine {
                 timeout: Millis(0),
                 kept_here: true,
             };
+            self.policy(draft.queue).add_keep(&mut draft.extras);
             let child = self.make(draft);
             let job = &mut self.jobs[child];
             job.ctime = ctime;

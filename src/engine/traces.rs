@@ -11,6 +11,7 @@ use super::effect::{Effects, Outgoing};
 use super::job::{Job, JobFlags, JobIndex};
 use super::kept::KeptIndex;
 use super::key_index::{KeyIndex, mark_of};
+use super::policy::Policy;
 use super::reply::JobDetails;
 use super::request::JobState;
 use super::successor::successor_of;
@@ -137,6 +138,15 @@ impl Traces {
             ));
         }
         Ok(())
+    }
+}
+
+impl Policy {
+    /// Gives a new job of the queue the queue's `keep`, unless the job has a KEEP of its own.
+    pub(super) fn add_keep(&self, extras: &mut Extras<'_>) {
+        if !self.keep.is_zero() && extras.get(KEEP).is_none() {
+            extras.set(KEEP, &self.keep.millis().0.to_le_bytes());
+        }
     }
 }
 

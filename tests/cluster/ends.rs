@@ -40,3 +40,12 @@ fn so_does_a_client_that_asks_while_an_absent_holder_has_not_confirmed_the_end()
         }
     }
 }
+
+#[test]
+fn an_at_most_once_job_that_another_node_cancels_leaves_its_trace() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1 RETRY 0 KEEP 1h");
+    net.say(1, &format!("CANCEL {job}"));
+    net.run(Millis(10));
+    assert!(net.say(0, &format!("WAITJOB {job}")).contains("cancelled"));
+}

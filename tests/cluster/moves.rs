@@ -64,3 +64,13 @@ fn a_move_with_a_filter_asks_only_nodes_that_know_filters() {
     net.run(Millis(100));
     assert_eq!(net.delivered["NEEDMATCHES"], 1);
 }
+
+#[test]
+fn a_move_gets_the_jobs_of_a_paused_queue_from_other_nodes() {
+    let mut net = Net::cluster(3);
+    net.say(0, "ADDJOBS q 1000 BODIES a b c");
+    net.say(0, "PAUSE q out bcast");
+    net.say(1, "MOVE q other");
+    net.run(Millis(5000));
+    assert_eq!(waiting(&mut net, 0..3, &["other"]).len(), 3);
+}

@@ -115,3 +115,14 @@ fn no_holder_keeps_the_body_of_a_job_that_was_cancelled_or_goes_on_elsewhere() {
         assert_eq!(net.say(0, "QREAD q"), "*0", "{command} at node {place}");
     }
 }
+
+#[test]
+fn a_queue_also_keeps_the_jobs_that_came_from_a_topic_or_by_a_move() {
+    let mut net = with_kept_jobs(3, 0);
+    for command in ["QBIND news q", "ADDJOB news 1 1000", "ADDJOB other 2 1000", "MOVE other q"] {
+        net.say(0, command);
+    }
+    net.run(Millis(100));
+    assert_eq!(work(&mut net, 0, "q"), [1, 2]);
+    assert_eq!(bodies_of(&net.say(1, "QREAD q")), [1, 2]);
+}

@@ -19,17 +19,23 @@ pub(super) const PAUSE: Millis = Millis(1);
 /// How often the node that moves asks the others, each of which then goes through all its jobs.
 pub(super) const ASK_EVERY: Millis = Millis(1000);
 
+/// The message that asks other nodes for the jobs of a queue that a filter lets pass, or for all jobs of the queue.
+pub(super) fn request(queue: &[u8], filter: Option<&Filter>) -> Message<'static> {
+    Message::NeedMatches { queue: queue.into(), filter: filter.map_or(&b""[..], Filter::text).into() }
+}
+
 /// One search.
 #[derive(Debug)]
 pub(super) struct Matches {
-    filter: Filter,
+    /// All jobs match if there is none.
+    filter: Option<Filter>,
     /// Where the search goes on; `None` when it has seen all jobs.
     cursor: Option<u64>,
     found: BTreeSet<(Ctime, JobId)>,
 }
 
 impl Matches {
-    pub(super) fn new(filter: Filter) -> Matches {
+    pub(super) fn new(filter: Option<Filter>) -> Matches {
         Matches { filter, cursor: Some(0), found: BTreeSet::new() }
     }
 
@@ -40,7 +46,7 @@ impl Matches {
     /// Begins another search, and returns the message that makes the other nodes search too.
     pub(super) fn begin_again(&mut self, queue: &[u8]) -> Message<'static> {
         self.cursor = Some(0);
-        Message::NeedMatches { queue: queue.into(), filter: self.filter.text().into() }
+        request(queue, self.filter.as_ref())
     }
 
     /// The oldest match that still waits in the queue. While the search lasts: does a piece of it, and has none.
@@ -51,7 +57,7 @@ impl Matches {
             let next = jobs.scan(cursor, SLOTS, |_, job| {
                 if Some(job.queue) == name
                     && job.state == JobState::Queued
-                    && self.filter.admits(jobs.extras(job))
+                    && self.filter.as_ref().is_none_or(|filter| filter.admits(jobs.extras(job)))
                 {
                     self.found.insert(job.order());
                 }
@@ -77,11 +83,11 @@ pub(in super::super) struct Shipment {
 }
 
 impl Engine {
-    /// NEEDMATCHES: another node moves jobs by a filter.
+    /// NEEDMATCHES: another node moves jobs by a filter, or all jobs if the filter is empty.
     pub(in super::super) fn need_matches(&mut self, sender: NodeIndex, queue: &[u8], filter: &[u8]) {
         let to = self.nodes.id(sender);
         let is_known = self.shipments.iter().any(|shipment| shipment.to == to && *shipment.queue == *queue);
-        if let Ok(filter) = Filter::parse(filter)
+        if let Ok(filter) = (!filter.is_empty()).then(|| Filter::parse(filter)).transpose()
             && !is_known
             && self.shipments.len() < MOST_TASKS
         {
