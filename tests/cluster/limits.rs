@@ -166,3 +166,19 @@ fn a_worker_that_does_not_wait_gets_the_jobs_that_the_rate_allows() {
         }
     }
 }
+
+/// As a node that has just joined.
+#[test]
+fn a_home_that_has_not_heard_of_the_limit_does_not_lift_it() {
+    for place in 0..2 {
+        let mut net = Net::cluster(2);
+        net.lose = Some(Box::new(|_, _, message| message.name() == "POLICIES"));
+        net.say(place, "QCONF SET q rate 1/m");
+        net.say(place, "ADDJOBS q 1000 BODIES a b c");
+        let workers = [(); 3].map(|()| net.tell(place, "GETJOB FROM q"));
+        net.run(Millis(2000));
+        net.lose = None;
+        net.run(Millis(10_000));
+        assert_eq!(workers.iter().filter_map(|worker| net.answer(place, *worker)).count(), 1);
+    }
+}

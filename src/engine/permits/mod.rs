@@ -212,11 +212,8 @@ impl Engine {
     /// A node wants permits, or has jobs no more for which it had some.
     fn permits_asked(&mut self, from: NodeId, name: QueueId, ask: Ask, out: &mut Effects) {
         let Some(queue) = self.queues.queue_mut(name) else { return };
-        let Some(limiter) = queue.limiter_mut() else {
-            // This node knows of no limit (any more).
-            let total = ask.received.saturating_add(u64::from(ask.wanted));
-            return self.tell_permits(name, Given { node: from, round: ask.round, total }, out);
-        };
+        // A node that has just joined may not know the limit yet. The other node asks again until both have the same policy.
+        let Some(limiter) = queue.limiter_mut() else { return };
         limiter.office.hear(from, ask);
         // It may not have come.
         if let Some(given) = limiter.office.under_way_to(from) {
