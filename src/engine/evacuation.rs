@@ -165,6 +165,8 @@ impl Engine {
                     self.drop_record(index);
                 }
             }
+            // The job could not leave before the file says so, and this node must not seem empty meanwhile.
+            _ if self.disk_fails && job.is_at_most_once() && !job.flags.contains(JobFlags::DELIVERED) => {}
             JobState::Active | JobState::Queued => self.copy_elsewhere(index, out),
         }
     }

@@ -436,7 +436,8 @@ impl Engine {
         let Some(node) = self.choose(from, 1).iter().next() else { return false };
         let job = &self.jobs[index];
         let id = job.id;
-        if job.is_at_most_once() && extended.is_empty() {
+        // The word about a queued job waits for the disk, and a receiver that leaves meanwhile drops its copy.
+        if job.is_at_most_once() && (extended.is_empty() || job.state == JobState::Queued) {
             // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
             if !delay.is_zero() {
                 return false;

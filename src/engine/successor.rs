@@ -11,6 +11,7 @@ use super::Engine;
 use super::effect::Effects;
 use super::job::JobIndex;
 use super::life::{Draft, Due, Then};
+use super::persist::Change;
 use super::request::{JobState, Replication};
 use crate::types::{Derivation, EndReason, Extras, JobId, Millis, NodeSet, Span32};
 
@@ -83,12 +84,30 @@ impl Engine {
             let may_lack = is_repeated || !successor.confirmed.contains_all(nodes);
             if may_lack && matches!(successor.state, JobState::Active | JobState::Queued) {
                 successor.confirmed = successor.confirmed.without(nodes);
+                // This node may have heard of some holders of the job only after it made the successor.
+                let has_news = !successor.holders.contains_all(nodes);
+                successor.holders = successor.holders.union(nodes);
                 let missing = u32::from(successor.replicate).saturating_sub(successor.holders.len());
+                if has_news {
+                    self.mark_changed(next, Change::Holders);
+                }
                 self.copy_to_more(next, missing, out);
                 unserved = nodes.without(self.takers_of(next));
             }
         }
         unserved
+    }
+
+    /// After a start: the file does not tell which holders have confirmed the successor of this job, which is over. So the first
+    /// word about the job's end counts as a repeated one.
+    pub(super) fn doubt_successor(&mut self, index: JobIndex) {
+        let id = self.jobs[index].id;
+        if [Derivation::DeadLetter, Derivation::Move]
+            .into_iter()
+            .any(|why| self.jobs.find(&successor_of(&id, why)).is_some())
+        {
+            self.jobs[index].flags.set_tries(1);
+        }
     }
 
     /// If another job has taken the place of this one, ends it, or waits for the other one's copies. False if there is none.

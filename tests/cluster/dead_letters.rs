@@ -302,3 +302,19 @@ fn success_withdraws_the_letter_of_an_at_most_once_job_on_its_way_to_another_nod
     net.say(1, &format!("ACKJOB {job}"));
     assert_eq!(net.await_answer(1, worker, Millis(1000)).as_deref(), Some("*-1"));
 }
+
+#[test]
+fn after_a_restart_the_letter_still_goes_ahead_of_the_end_of_its_job() {
+    let mut net = Net::cluster(2);
+    net.turn_files_on(&[0, 1]);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
+    net.kill(1);
+    net.run(Millis(10));
+    bury(&mut net, 0, &job);
+    let letter = net.take(0, "q.dead").expect("one node is enough");
+    net.kill(0);
+    let (_, other) = (net.restart_from_file(0), net.restart_from_file(1));
+    let is_over = |net: &mut Net| net.show(other, &job, "state").as_deref() != Some("active");
+    net.run_until(Millis(30_000), is_over).expect("the node hears that the job is over");
+    assert!(net.show(other, &letter, "state").is_some());
+}

@@ -332,6 +332,9 @@ fn an_at_most_once_job_is_set_free_elsewhere_only_when_the_file_says_that_it_has
     net.let_disk_hang(0, true);
     net.run(Millis(100));
     assert_eq!(net.take(1, "q"), None, "after a crash the leaving node would deliver the job too");
+    // A node that leaves drops the copies that nobody has set free.
+    net.say(1, "CLUSTER LEAVING yes");
+    net.run(Millis(15_000));
     net.let_disk_hang(0, false);
     net.run(Millis(100));
     assert_eq!(net.take(1, "q"), Some(job));
@@ -362,4 +365,16 @@ fn no_holder_leaves_a_task_to_a_node_that_has_given_its_copies_away() {
     assert_eq!(net.say(1, "ENQUEUE IN q STATE retrying"), ":20");
     net.run(Millis(60_000));
     assert!(net.say(0, "QLEN q.dead GLOBAL").starts_with("*2 :20 "));
+}
+
+#[test]
+fn a_leaving_node_keeps_an_at_most_once_job_while_its_file_cannot_be_written() {
+    let mut net = Net::cluster(2);
+    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
+    net.say(0, "CLUSTER LEAVING yes");
+    for (fails, states) in [(true, ["queued", "-"]), (false, ["-", "queued"])] {
+        net.control(0, disque::engine::Control::DiskFailing(fails));
+        net.run(Millis(5000));
+        assert_eq!(net.states(&job), states);
+    }
 }

@@ -37,6 +37,7 @@ impl Engine {
         let is_held = job.flags.contains(JobFlags::HELD) && due <= job.requeue_at;
         job.requeue_at = due;
         if job.state == JobState::Acked {
+            self.doubt_successor(index);
             return self.wake_in_time(index);
         }
         let delivered = job.flags.contains(JobFlags::DELIVERED);
