@@ -355,7 +355,7 @@ impl Client {
                 one(b"FASTACK")
             }
             Intent::Nack => {
-                ledger.meddled(&held.id);
+                ledger.nack_sent(&held.id, now);
                 self.asked = Asked::Other;
                 match self.chance.below(4) {
                     0 => {

@@ -225,6 +225,9 @@ impl World {
                 End::Process => log.failure.is_none() || log.policy == SyncPolicy::Always,
                 End::Power => log.policy == SyncPolicy::Always && !state.disk.untrusted,
             };
+        if let Some(engine) = state.engine.as_ref().filter(|_| !known.keeps || log.failure.is_some()) {
+            known.holders = super::views::holder_counts(engine);
+        }
         state.remembers = Some(known);
         for held in log.into_held() {
             held.only_here.iter().for_each(|id| self.ledger.excuse(id));
@@ -297,6 +300,11 @@ impl World {
         if was_set {
             let early = self.jobs_that_end_early(node);
             self.memory_is_lost(node, &early, &IdSet::default(), true);
+        }
+        for (id, holders) in self.nodes[node].engine.iter().flat_map(super::views::holder_counts) {
+            if before.holders.get(&id).is_some_and(|before| *before > holders) {
+                self.ledger.holder_forgotten(&id);
+            }
         }
         self.ledger.counts.restarts += 1;
         self.ledger.counts.restored += (after.active.len() + after.acked.len()) as u64;

@@ -99,6 +99,8 @@ pub struct Job {
     held: Option<(u64, u64)>,
     /// NACK … DEAD was sent.
     rejected: bool,
+    /// That was before its producer had the answer. The end of a job confirms the job, however few copies it had by then.
+    rejected_early: bool,
     letters: u32,
     /// When the first answer to a FASTACK was sent.
     fast_acked_at: u64,
@@ -119,6 +121,8 @@ pub struct Fate {
     gone: bool,
     /// A crash took from the last node that knew it what it knew of the acknowledgement.
     ack_forgotten: bool,
+    /// A disk did not keep the record of a holder, so an acknowledgement may miss that holder.
+    holder_forgotten: bool,
     /// A disk that failed, was emptied or changed took the acknowledgement from a node, perhaps not the last one.
     ack_disk_lost: bool,
     /// A node went on from a file that did not tell how things stood last.
@@ -135,6 +139,7 @@ impl Fate {
         self.disks_lost += news.disks_lost;
         self.gone |= news.gone;
         self.ack_forgotten |= news.ack_forgotten;
+        self.holder_forgotten |= news.holder_forgotten;
         self.ack_disk_lost |= news.ack_disk_lost;
         self.stale |= news.stale;
         self.excused |= news.excused;
@@ -149,7 +154,7 @@ impl Job {
 
     /// How many copies there were when the producer was told the job's ID.
     fn copies_promised(&self) -> u32 {
-        self.wish.replicate.filter(|_| !self.wish.asynchronous).map_or(1, u32::from)
+        self.wish.replicate.filter(|_| !self.wish.asynchronous && !self.rejected_early).map_or(1, u32::from)
     }
 
     fn retry(&self) -> u64 {
@@ -292,6 +297,7 @@ impl Ledger {
             touched: false,
             held: None,
             rejected: false,
+            rejected_early: false,
             letters: 0,
             fast_acked_at: u64::MAX,
             fate: Fate::default(),
@@ -304,6 +310,7 @@ impl Ledger {
         self.name(number, id, now);
         let job = &mut self.jobs[number];
         (job.outcome, job.told_at) = (Outcome::Told, now);
+        job.rejected_early = job.rejected;
         let queue = job.wish.queue;
         if let Some(since) = self.paused_in.get(&(node, queue))
             && self.jobs[number].asked_at > *since
@@ -544,8 +551,10 @@ impl Ledger {
         if job.acked_at != u64::MAX && sent > job.acked_at + CALM_SLACK {
             let since = (sent - job.acked_at) / MS;
             let acked_at = job.acked_at;
-            let forgot =
-                job.fate.ack_forgotten || job.fate.copies_lost > 0 || self.operators_forgot(job, sent);
+            let forgot = job.fate.ack_forgotten
+                || job.fate.holder_forgotten
+                || job.fate.copies_lost > 0
+                || self.operators_forgot(job, sent);
             let whole = self.history.was_whole_for(SPREAD, acked_at, sent);
             if faults == 0 || (whole && !forgot && !job.cancelled) {
                 let text = format!("job {number} by node {node}, {since} ms after the acknowledgement");
@@ -700,6 +709,12 @@ impl Ledger {
         }
     }
 
+    /// A worker gives a job back. Once its lease has run out, the worker is a stranger to the job.
+    pub fn nack_sent(&mut self, id: &[u8], now: u64) {
+        let is_late = self.job_mut(id).is_some_and(|job| now >= job.lease_from + job.retry());
+        if is_late { self.asked_for_again(id, now) } else { self.meddled(id) }
+    }
+
     /// Somebody who does not have the job asks for something about it.
     pub fn touched_by_stranger(&mut self, id: &[u8]) {
         if let Some(job) = self.job_mut(id) {
@@ -793,6 +808,11 @@ impl Ledger {
     /// The last node that knew it forgot that this job is done.
     pub fn ack_lost(&mut self, id: &[u8]) {
         self.tell_or_keep(id, Fate { ack_forgotten: true, ..Fate::default() });
+    }
+
+    /// A node knows fewer holders of the job than before its disk failed or lost power.
+    pub fn holder_forgotten(&mut self, id: &[u8]) {
+        self.tell_or_keep(id, Fate { holder_forgotten: true, ..Fate::default() });
     }
 
     /// A node lost what its disk had kept of the acknowledgement.

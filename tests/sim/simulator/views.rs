@@ -29,6 +29,8 @@ pub struct Known {
     pub waiting_once: IdSet,
     /// Jobs that others had just handed over, which were not yet where the operator wants them. Nobody was told that they are.
     pub arriving: IdSet,
+    /// How many holders each job had, if the disk may lack records.
+    pub holders: HashMap<Id, usize, FixedState>,
     /// Nothing that anybody was told depends on what the end took away.
     pub keeps: bool,
     /// What was promised to be on the disk is there.
@@ -76,6 +78,17 @@ pub fn lives(engine: &Engine) -> Vec<(Id, UnixMillis)> {
         }
     });
     lives
+}
+
+/// How many holders a node knows of each job that is not over.
+pub fn holder_counts(engine: &Engine) -> HashMap<Id, usize, FixedState> {
+    let mut counts = HashMap::default();
+    walk(engine, |record| {
+        if let Record::Job(JobRecord { image, .. }) = record {
+            counts.insert(image.id.text(), image.nodes.len());
+        }
+    });
+    counts
 }
 
 fn walk(engine: &Engine, mut show: impl FnMut(&Record<'_>)) {
