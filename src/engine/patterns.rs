@@ -50,7 +50,6 @@ impl Engine {
             Wait::Moment if !self.can_poll() => self.now,
             // Long enough to hear of the queues of other nodes, and to fetch a job from one.
             Wait::Moment => self.now + LOOK_EVERY + LOOK_EVERY,
-
             Wait::Forever => UnixMillis::NEVER,
             Wait::For(span) => self.now + span,
         };

@@ -182,3 +182,13 @@ fn a_home_that_has_not_heard_of_the_limit_does_not_lift_it() {
         assert_eq!(workers.iter().filter_map(|worker| net.answer(place, *worker)).count(), 1);
     }
 }
+
+#[test]
+fn a_higher_rate_holds_at_once() {
+    let mut net = Net::of(1);
+    net.say(0, "ADDJOBS q 0 BODIES a b");
+    for (rate, gets_one) in [("1/h", true), ("1/h", false), ("100/s", true)] {
+        net.say(0, &format!("QCONF SET q rate {rate}"));
+        assert_eq!(net.take(0, "q").is_some(), gets_one, "{rate}");
+    }
+}

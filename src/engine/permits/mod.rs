@@ -115,9 +115,18 @@ pub(super) struct Limiter {
     said_at: UnixMillis,
     received: u64,
     office: Office,
+    /// The rate by which the books were kept.
+    rate: Option<Rate>,
 }
 
 impl Limiter {
+    /// These limits hold from now on. A new rate does not wait for the next permit of the old rate.
+    pub(super) fn follow(&mut self, limits: Limits) {
+        if std::mem::replace(&mut self.rate, limits.rate) != limits.rate {
+            self.office.forget_pace();
+        }
+    }
+
     /// Whether a worker may get a job.
     pub(super) fn has_permit(&self) -> bool {
         self.permits > 0

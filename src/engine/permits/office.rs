@@ -139,6 +139,11 @@ impl Office {
         UnixMillis(self.next_due / NANOS_PER_MS)
     }
 
+    /// The permits that were given count against the rate no more.
+    pub(in super::super) fn forget_pace(&mut self) {
+        self.next_due = 0;
+    }
+
     fn next_in_turn(&self) -> Option<NodeId> {
         let open = |node: &NodeId| self.accounts[node].is_open();
         let after = self.accounts.keys().filter(|node| Some(**node) > self.last).find(|node| open(node));

@@ -114,7 +114,7 @@ impl Discipline {
     fn follow_limits(&mut self) {
         match self.rules.limits == Limits::default() {
             true => self.limiter = None,
-            false => _ = self.limiter.get_or_insert_default(),
+            false => self.limiter.get_or_insert_default().follow(self.rules.limits),
         }
     }
 
