@@ -6,6 +6,7 @@ client's `Wire` and its arguments, and gets the outcome back.
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -14,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 import redis
 
+from . import _fork
 from .errors import (
     AccessDenied,
     BadJobId,
@@ -137,6 +139,11 @@ class Link:
     greeted: float = 0.0
     #: Lower is better; a node that leaves has 100.
     priority: int = 1
+    #: The process that owns the connection. Checked on use, since a fork from C may skip Python's fork hooks.
+    pid: int = field(default_factory=os.getpid)
+
+    def __post_init__(self) -> None:
+        _fork.abandon_in_child(self.connection)
 
 
 @dataclass(frozen=True)
@@ -173,8 +180,20 @@ class Core:
 
     def close(self) -> None:
         self.is_closed = True
+        while link := self._pop_idle():
+            self.wire.drop(link.connection)
+
+    def _pop_idle(self) -> Link | None:
+        """Take an idle connection that this process owns."""
         while self.idle:
-            self.wire.drop(self.idle.pop().connection)
+            try:
+                link = self.idle.pop()
+            except IndexError:  # another thread was faster
+                break
+            if link.pid == os.getpid():
+                return link
+            _fork.abandon(link.connection)
+        return None
 
     def _give_back(self, link: Link) -> None:
         if self.is_closed:
@@ -184,11 +203,7 @@ class Core:
 
     def _link(self) -> Call[Link]:
         """A connection that is not in use, or a new one."""
-        while self.idle:
-            try:
-                link = self.idle.pop()
-            except IndexError:  # another thread was faster
-                break
+        while link := self._pop_idle():
             if self.wire.is_stale(link.connection):
                 self.wire.drop(link.connection)
                 continue

@@ -15,6 +15,7 @@ from redis.asyncio import Connection, SSLConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
+from . import _fork
 from ._core import AddOptions, Address, Call, ConnectionFailed, Core, Word
 from ._work import FIRST_RENEWAL, WAIT, Functions, GiveUp, TryAgain, log, next_pause, reason
 from .errors import AccessDenied, Cancelled, DisqueError, NoSuchJob, TooLate, Unsupported
@@ -211,6 +212,12 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         self._open = client or (lambda: Disque(nodes))
         self._stopping = asyncio.Event()
         self._failure: BaseException | None = None
+        _fork.reset_in_child(self)
+
+    def _after_fork(self) -> None:
+        # The event may be bound to the parent's event loop.
+        self._stopping = asyncio.Event()
+        self._failure = None
 
     def stop(self) -> None:
         """Ends `run`."""
@@ -223,6 +230,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         for number in (signal.SIGTERM, signal.SIGINT):
             try:
                 loop.add_signal_handler(number, self.stop)
+                _fork.reset_signal_in_child(number, wakes_loop=True)
             except (NotImplementedError, RuntimeError, ValueError):
                 pass  # not the main thread, or a system without signals
         async with self._open() as disque:

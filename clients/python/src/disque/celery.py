@@ -22,6 +22,7 @@ import redis
 from kombu.transport import virtual
 from kombu.utils import json
 
+from . import _fork
 from ._core import ConnectionFailed, Link, _job
 from .client import Disque
 from .errors import DisqueError, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
@@ -347,6 +348,22 @@ class Transport(virtual.Transport):
         self.bindings = Bindings(self)
         self._closed = threading.Event()
         self._thread: threading.Thread | None = None
+        _fork.reset_in_child(self)
+
+    def _after_fork(self) -> None:
+        # The event contains a lock, which the lease thread may have held at the fork.
+        was_closed, self._closed = self._closed.is_set(), threading.Event()
+        if was_closed:
+            self._closed.set()
+        self._thread = None
+        # The parent's messages and binding records must not be renewed, requeued or deleted from here.
+        self.leases.due.clear()
+        self.bindings.told = {key: [] for key in self.bindings.told}
+        for channel in self.channels:
+            channel.link = None
+            if channel._qos is not None:
+                channel._qos._delivered.clear()
+                channel._qos._dirty.clear()
 
     def establish_connection(self) -> Any:
         self._closed.clear()

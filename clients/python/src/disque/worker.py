@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from types import FrameType
 from typing import Any
 
+from . import _fork
 from ._work import FIRST_RENEWAL, WAIT, Functions, GiveUp, TryAgain, log, next_pause, reason
 from .client import Disque
 from .errors import AccessDenied, Cancelled, DisqueError, NoSuchJob, TooLate, Unsupported
@@ -54,6 +55,14 @@ class Worker(Functions[Callable[[Job], Any]]):
         #: When to renew the lease of each job that is under way.
         self._held: dict[str, float] = {}
         self._failure: BaseException | None = None
+        _fork.reset_in_child(self)
+
+    def _after_fork(self) -> None:
+        # Events contain locks, which may have been held at the fork.
+        self._stopping = threading.Event()
+        self._hurry = threading.Event()
+        self._held = {}
+        self._failure = None
 
     def stop(self) -> None:
         """Ends `run`, from any thread; said twice, without waiting for functions."""
@@ -73,6 +82,7 @@ class Worker(Functions[Callable[[Job], Any]]):
         if threading.current_thread() is threading.main_thread():
             for number in SIGNALS:
                 signal.signal(number, lambda *_: self.stop())
+                _fork.reset_signal_in_child(number)
             # Where this is one process of several, they were held back until now.
             signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
         with self._open() as disque:

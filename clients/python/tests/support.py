@@ -1,0 +1,65 @@
+"""Fixtures for tests that need TLS servers or forked processes."""
+
+import multiprocessing
+import os
+import pathlib
+import traceback
+import unittest
+from unittest import mock
+
+from servers import PATIENCE, Server, free_port
+
+CERTIFICATES = pathlib.Path(__file__).resolve().parents[3] / "tests" / "tls"
+FORK = multiprocessing.get_context("fork")
+
+
+def pem(name):
+    return str(CERTIFICATES / name)
+
+
+class ServerTest(unittest.TestCase):
+    def server(self, *options, port=None):
+        server = Server(*options, port=port)
+        self.addCleanup(server.remove)
+        return server
+
+    def tls_server(self, *options, mutual=False):
+        """Start a TLS-only server. Its certificate covers `address`, but not `wrong_address`."""
+        port = free_port()
+        server = self.server(
+            *("--port", "0", "--tls-port", str(port), "--bind", "127.0.0.1", "127.0.0.2"),
+            *("--tls-cert-file", pem("server.crt"), "--tls-key-file", pem("server.key")),
+            *("--tls-ca-cert-file", pem("authority.crt"), "--tls-auth-clients", "yes" if mutual else "no"),
+            *options,
+            port=port,
+        )
+        server.wrong_address = f"127.0.0.2:{port}"
+        return server
+
+    def trust_test_ca(self):
+        patch = mock.patch.dict(os.environ, SSL_CERT_FILE=pem("authority.crt"))
+        patch.start()
+        self.addCleanup(patch.stop)
+
+    def fork(self, function):
+        """Call `function` in a child process. Return a function that waits for its result."""
+        receiver, sender = FORK.Pipe(duplex=False)
+
+        def main():
+            try:
+                sender.send((True, function()))
+            except Exception:
+                sender.send((False, traceback.format_exc()))
+
+        child = FORK.Process(target=main)
+        child.start()
+        self.addCleanup(child.join)
+        self.addCleanup(child.kill)
+
+        def result():
+            self.assertTrue(receiver.poll(PATIENCE), "the child process hangs")
+            succeeded, value = receiver.recv()
+            self.assertTrue(succeeded, value)
+            return value
+
+        return result
