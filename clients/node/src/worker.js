@@ -4,6 +4,7 @@ import { EventEmitter } from 'node:events';
 
 import { Disque } from './client.js';
 import { DisqueError, GiveUp, Refused, TryAgain, Unsupported } from './errors.js';
+import { refuseGenerator } from './handlers.js';
 
 /** How long an idle worker waits at most until it notices that it is to stop. */
 const WAIT = 1000;
@@ -31,13 +32,13 @@ export class Worker extends EventEmitter {
   handle(queues, handler) {
     for (const queue of [queues].flat()) {
       if (this.#handlers.has(queue)) throw new TypeError(`two handlers for the queue '${queue}'`);
-      this.#handlers.set(queue, handler);
+      this.#handlers.set(queue, refuseGenerator(handler));
     }
     return this;
   }
 
   around(hook) {
-    this.#around.push(hook);
+    this.#around.push(refuseGenerator(hook));
     return this;
   }
 
@@ -109,8 +110,8 @@ export class Worker extends EventEmitter {
     let result;
     const stopRenewing = this.#renew(job);
     try {
-      const handler = async () => (result = await this.#handlers.get(job.queue)(job));
-      await this.#around.reduceRight((next, hook) => () => hook(job, next), handler)();
+      const handler = async () => (result = refuseGenerator(await this.#handlers.get(job.queue)(job)));
+      await this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), handler)();
     } catch (error) {
       if (!this.#held.has(job.id)) return false;
       if (error instanceof TryAgain) {

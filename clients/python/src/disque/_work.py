@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any, Generic, TypeVar
 
+from . import _handlers
 from .jobs import Job
 
 log = logging.getLogger("disque.worker")
@@ -46,6 +47,7 @@ class Functions(Generic[F]):
         """Makes the function below do the jobs of these queues. Queues that were named first are served first."""
 
         def register(function: F) -> F:
+            _handlers.check(function)
             for queue in queues:
                 if queue in self.by_queue:
                     raise ValueError(f"two functions for the queue {queue!r}")

@@ -15,7 +15,7 @@ from redis.asyncio import Connection, SSLConnection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
-from . import _fork
+from . import _fork, _handlers
 from ._core import AddOptions, Address, Call, ConnectionFailed, Core, Word
 from ._work import FIRST_RENEWAL, WAIT, Functions, GiveUp, TryAgain, log, next_pause, reason
 from .errors import AccessDenied, Cancelled, DisqueError, NoSuchJob, TooLate, Unsupported
@@ -281,7 +281,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
             with ExitStack() as stack:
                 for hook in self._around:
                     stack.enter_context(hook(job))
-                result = await self.by_queue[job.queue](job)
+                result = await _handlers.resolve(self.by_queue[job.queue](job))
         except TryAgain as again:
             await disque.nack(job.id, delay=again.delay, reason=str(again) or None, token=job.token)
             return True

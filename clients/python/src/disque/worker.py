@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from types import FrameType
 from typing import Any
 
-from . import _fork
+from . import _fork, _handlers
 from ._work import FIRST_RENEWAL, WAIT, Functions, GiveUp, TryAgain, log, next_pause, reason
 from .client import Disque
 from .errors import AccessDenied, Cancelled, DisqueError, NoSuchJob, TooLate, Unsupported
@@ -147,7 +147,7 @@ class Worker(Functions[Callable[[Job], Any]]):
             with ExitStack() as stack:
                 for hook in self._around:
                     stack.enter_context(hook(job))
-                result = self.by_queue[job.queue](job)
+                result = _handlers.resolve_blocking(self.by_queue[job.queue](job))
         except TryAgain as again:
             disque.nack(job.id, delay=again.delay, reason=str(again) or None, token=job.token)
             return True
