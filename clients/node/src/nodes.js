@@ -12,17 +12,21 @@ export class ConnectionFailed extends Error {}
 
 /** From `host:port`, `disque://user:password@host:port`, several of them in an array or with commas between. */
 export function addresses(nodes) {
-  return [nodes].flat().flatMap((text) => {
-    const [, scheme = 'disque', credentials, hosts] = /^(?:(\w+):\/\/)?(?:(.*)@)?(.*)$/.exec(text);
+  const urls = [nodes].flat().flatMap((text) => String(text).split(/[,;]\s*(?=(?:disques?|rediss?):\/\/)/));
+  // Errors quote nothing: any part of a malformed URL may be the password.
+  return urls.flatMap((text) => {
+    const [, scheme = 'disque', credentials, hosts] = /^(?:([^:]+):\/\/)?(?:(.*)@)?(.*)$/.exec(text);
     if (!['disque', 'disques', 'redis', 'rediss'].includes(scheme)) {
-      throw new TypeError(`'${text}' is no address: write host:port or disque://:password@host:port`);
+      throw new TypeError('invalid address: write host:port or disque://:password@host:port');
     }
     const colon = credentials?.indexOf(':') ?? -1;
     const username = decodeURIComponent(credentials?.slice(0, Math.max(colon, 0)) ?? '') || undefined;
     const password = credentials === undefined ? undefined : decodeURIComponent(credentials.slice(colon + 1));
     const tls = scheme === 'disques' || scheme === 'rediss';
     return hosts.split(',').map((host) => {
-      const { hostname, port } = new URL(`http://${host.trim() || 'localhost'}`);
+      const url = `http://${host.trim() || 'localhost'}`;
+      if (!URL.canParse(url)) throw new TypeError('invalid address: expected a host, and a port number up to 65535');
+      const { hostname, port } = new URL(url);
       return { host: hostname.replace(/^\[|\]$/g, ''), port: Number(port || (/:80$/.test(host) ? 80 : DEFAULT_PORT)), username, password, tls };
     });
   });

@@ -11,11 +11,11 @@ import time
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypedDict, TypeVar
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 import redis
 
-from . import _fork
+from . import _fork, _urls
 from .errors import (
     AccessDenied,
     BadJobId,
@@ -87,44 +87,40 @@ class Address:
     username: str | None = field(default=None, repr=False)
     password: str | None = field(default=None, repr=False)
     tls: bool = False
+    tls_options: Mapping[str, Any] = field(default_factory=dict, repr=False, hash=False)
 
     def __str__(self) -> str:
         return f"{self.host}:{self.port}"
 
     def at(self, host: str, port: int) -> Address:
         """Another node of the same cluster."""
-        return Address(host, port, self.username, self.password, self.tls)
+        return Address(host, port, self.username, self.password, self.tls, self.tls_options)
+
+    def tls_arguments(self) -> dict[str, Any]:
+        """Arguments for a redis-py connection. Before version 6, it does not verify the host name by default."""
+        return {"ssl_check_hostname": True, **self.tls_options} if self.tls else {}
 
 
-def addresses(nodes: str | Iterable[str]) -> list[Address]:
+def addresses(nodes: str | Iterable[str | Address]) -> list[Address]:
     """From `host:port`, `disque://user:password@host:port`, several of them in a list or with commas between."""
     texts = [nodes] if isinstance(nodes, str) else list(nodes)
     found: list[Address] = []
     for text in texts:
-        scheme, separator, rest = text.partition("://")
-        if not separator:
-            scheme, rest = "disque", text
-        if scheme not in ("disque", "disques", "redis", "rediss"):
-            raise ValueError(f"{text!r} is no address: write host:port or disque://password@host:port")
-        credentials, at, hosts = rest.rpartition("@")
-        user, colon, password = credentials.partition(":")
-        if at and not colon:
-            user, password = "", user
-        for host in hosts.split(","):
-            parts = urlsplit(f"//{host.strip()}")
-            try:
-                port = parts.port or DEFAULT_PORT
-            except ValueError:
-                raise ValueError(f"{host!r} is no address: its port must be a number up to 65535") from None
-            found.append(
-                Address(
-                    parts.hostname or "localhost",
-                    port,
-                    unquote(user) or None,
-                    unquote(password) if at else None,
-                    scheme.endswith("s") and scheme != "redis",
-                )
-            )
+        if isinstance(text, Address):
+            found.append(text)
+            continue
+        # Errors quote nothing: any part of a malformed URL may be the password.
+        for url in _urls.parse(text):
+            if url.scheme not in ("disque", "disques", "redis", "rediss"):
+                raise ValueError("invalid address: write host:port or disque://:password@host:port")
+            for host in url.location.split(","):
+                try:
+                    parts = urlsplit(f"//{host.strip()}")
+                    port = parts.port or DEFAULT_PORT
+                except ValueError:
+                    raise ValueError("invalid address: expected a host, and a port number up to 65535") from None
+                tls = url.scheme in ("disques", "rediss")
+                found.append(Address(parts.hostname or "localhost", port, url.username, url.password, tls))
     if not found:
         raise ValueError("no address was given")
     return found

@@ -45,6 +45,7 @@ class _Wire:
             socket_timeout=None,
             retry=Retry(NoBackoff(), 0),
             protocol=2,
+            **address.tls_arguments(),
         )
         try:
             await asyncio.wait_for(connection.connect(), self.connect_timeout)  # type: ignore[no-untyped-call]

@@ -22,7 +22,7 @@ import redis
 from kombu.transport import virtual
 from kombu.utils import json
 
-from . import _fork
+from . import _celery_settings, _fork, _urls
 from ._core import ConnectionFailed, Link, _job
 from .client import Disque
 from .errors import DisqueError, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
@@ -288,10 +288,7 @@ class Bindings:
         """A client for each node, which goes to no other."""
         core = self.transport.disque._core
         known = [node.address for node in core.known if node.priority < 100] or core.seeds[:1]
-        clients = [Disque(self.transport.url, rounds=1) for _ in known]
-        for client, address in zip(clients, known, strict=True):
-            client._core.seeds = [address]
-        return clients
+        return [Disque([address], rounds=1) for address in known]
 
     def tell_again(self) -> None:
         if time.monotonic() < self.next:
@@ -343,7 +340,9 @@ class Transport(virtual.Transport):
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
         self.url = client.hostname or "localhost"
-        self.disque = Disque(self.url, rounds=2)
+        self._seeds = _celery_settings.broker_seeds(client)
+        _celery_settings.redact_broker_info(client)
+        self.disque = Disque(self._seeds, rounds=2)
         self.leases = Leases(self)
         self.bindings = Bindings(self)
         self._closed = threading.Event()
@@ -367,12 +366,16 @@ class Transport(virtual.Transport):
 
     def establish_connection(self) -> Any:
         self._closed.clear()
-        self.disque = Disque(self.url, rounds=2)
+        self.disque = Disque(self._seeds, rounds=2)
         self.disque.command("PING")
         return super().establish_connection()
 
     def verify_connection(self, connection: Any) -> bool:
         return not self._closed.is_set()
+
+    def as_uri(self, uri: str | None, include_password: bool = False, mask: str = "**") -> str:
+        uri = uri or self.url
+        return uri if include_password or not ("://" in uri or "@" in uri) else _urls.redact(uri, mask)
 
     def driver_version(self) -> str:
         return redis.__version__

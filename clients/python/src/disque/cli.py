@@ -43,7 +43,7 @@ def main(arguments: list[str] | None = None) -> int:
             worker.threads = options.threads or worker.threads
             worker.run(processes=options.processes)
         else:
-            parser.error(f"{options.app} is no worker, but {worker!r}")
+            parser.error(f"{options.app} is no worker, but of type {type(worker).__name__}")
     except (DisqueError, ValueError) as error:
         print(f"disque-worker: {error}", file=sys.stderr)
         return 1

@@ -39,6 +39,7 @@ class _Wire:
             socket_timeout=self.reply_timeout,
             retry=Retry(NoBackoff(), 0),
             protocol=2,
+            **address.tls_arguments(),
         )
         try:
             connection.connect()  # type: ignore[no-untyped-call]

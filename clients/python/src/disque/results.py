@@ -13,6 +13,7 @@ from typing import Any
 from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import TimeoutError
 
+from . import _celery_settings, _urls
 from .client import Disque
 
 QUEUE = "celery.results"
@@ -31,12 +32,17 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         super().__init__(app, url=url, **options)
         self.expires = self.prepare_expires(expires, type=int)
         self._opened: tuple[int, Disque] | None = None
+        self._seeds = _celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl"))
+        _celery_settings.normalize_backend_url(app.conf, url or "")
+
+    def as_uri(self, include_password: bool = False) -> str:
+        return self.url if include_password else _urls.redact(self.url or "localhost:7711")
 
     @property
     def disque(self) -> Disque:
         """A client of this process: connections do not survive a fork."""
         if self._opened is None or self._opened[0] != os.getpid():
-            self._opened = os.getpid(), Disque(self.url or "localhost:7711")
+            self._opened = os.getpid(), Disque(self._seeds)
         return self._opened[1]
 
     def get(self, key: str | bytes) -> str | None:

@@ -1,0 +1,53 @@
+"""Splits and redacts node URLs. `urllib` cannot: they may name several hosts and contain unescaped passwords."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from urllib.parse import quote, unquote
+
+_SEPARATOR = re.compile(r"[,;]\s*(?=(?:disques?|rediss?)://)")
+
+
+@dataclass(frozen=True, repr=False)
+class Url:
+    scheme: str
+    username: str | None
+    password: str | None
+    #: The hosts, separated by commas, and the path.
+    location: str
+    query: str
+
+    def render(self, password: str | None) -> str:
+        """The URL without its query, with `password` inserted as it is. `None` omits the credentials."""
+        credentials = "" if password is None else f"{quote(self.username or '', safe='')}:{password}@"
+        return f"{self.scheme}://{credentials}{self.location}"
+
+
+def parse(text: str) -> list[Url]:
+    """Split one URL, or several with commas or semicolons between them. Nothing is validated."""
+    urls = []
+    for part in _SEPARATOR.split(text):
+        scheme, separator, rest = part.partition("://")
+        if not separator:
+            scheme, rest = "disque", part
+        credentials, at, rest = rest.rpartition("@")
+        username, colon, password = credentials.partition(":")
+        if not colon:
+            username, password = "", username
+        location, _, query = rest.partition("?")
+        urls.append(Url(scheme, unquote(username) or None, unquote(password) if at else None, location, query))
+    return urls
+
+
+def redact(text: str, mask: str | None = "**") -> str:
+    """Drop queries and replace passwords with `mask`. `None` drops the credentials."""
+    return ",".join(url.render(None if url.password is None else mask) for url in parse(text))
+
+
+def normalize(text: str) -> str:
+    """Rewrite credentials as percent-encoded `user:password@`, the only form that other libraries redact."""
+    return ";".join(
+        url.render(url.password and quote(url.password, safe="")) + (f"?{url.query}" if url.query else "")
+        for url in parse(text)
+    )
