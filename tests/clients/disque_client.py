@@ -16,6 +16,10 @@ class Reporter(unittest.TextTestResult):
         super().addFailure(test, error)
         print(f"not ok disque-client: {test.id()}", flush=True)
 
+    def addSkip(self, test, reason):
+        super().addSkip(test, reason)
+        print(f"skip disque-client: {test.id()}: {reason}", flush=True)
+
     def addError(self, test, error):
         super().addError(test, error)
         print(f"not ok disque-client: {getattr(test, 'id', str)()}", flush=True)

@@ -46,7 +46,7 @@ class TestEventLoop(common.BaseEventLoop):
 
 class Reporter:
     def pytest_runtest_logreport(self, report):
-        if report.failed or report.when == "call":
+        if report.failed or report.skipped or report.when == "call":
             word = {"passed": "ok", "failed": "not ok", "skipped": "skip"}[report.outcome]
             print(f"{word} Kombu: {report.nodeid.partition('::')[2]}\n{report.longreprtext}".rstrip(), flush=True)
 

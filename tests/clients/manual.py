@@ -69,6 +69,9 @@ def check(page, language, code):
     file, command, needs, prepare = LANGUAGES[language]
     claim = f"{page}: the example in {language} runs"
     assert "7711" in code, "the example names the port"
+    if language in os.environ.get("DISQUE_EXCLUDE_EXAMPLES", "").split():
+        print(f"excluded {page}: the example in {language}, by DISQUE_EXCLUDE_EXAMPLES")
+        return
     if why := missing(needs):
         print(f"skip {claim}: {why}")
         return
