@@ -1,6 +1,10 @@
-//! Groups of commands that belong to the same kind of program: `+@produce`, `+@consume`.
+//! The categories of each command and subcommand: `+@produce`, `-@admin`.
+//!
+//! They are declared here and not derived from the flags of COMMAND. Those follow RC1, where `readonly` only means
+//! "changes no job" and so includes SHUTDOWN.
 
-use crate::command::{COMMANDS, CommandSpec, Flags, Group};
+use super::command_set::{CommandSet, Form};
+use crate::command::{COMMANDS, CommandSpec, Flags};
 
 /// The names behind the `@`. The last ones are those of Redis, so that rules from there mean something.
 pub const CATEGORIES: [&str; 13] = [
@@ -19,45 +23,71 @@ pub const CATEGORIES: [&str; 13] = [
     "dangerous",
 ];
 
-/// For operators, although they are about jobs and queues.
-const OPERATING: [&str; 12] = [
-    "cron", "pause", "qconf", "qpurge", "move", "deljob", "loadjob", "enqueue", "dequeue", "qbind",
-    "qunbind", "replay",
+/// Categories, and the commands in them. A command's own entry covers all its uses that have no entry.
+/// `dangerous` equals `admin`; `fast`, `slow` and `blocking` follow the flags.
+pub(super) const DECLARED: [(&[&str], &str); 9] = [
+    (&["produce", "write"], "addjob addjobs cancel"),
+    (&["consume", "write"], "getjob ackjob fastack nack working"),
+    (&["inspect", "read"], "info show qlen qpeek qstat qscan jscan waitjob qbindings qread"),
+    (&["transaction", "read"], "multi exec discard watch unwatch"),
+    (
+        &["connection", "read"],
+        "auth ping echo select reset quit readonly readwrite time hello \
+         command command|count command|docs command|info command|list \
+         client|id client|info client|getname client|setname client|setinfo client|reply client|no-evict \
+         client|no-touch client|tracking client|maint_notifications acl|whoami acl|cat acl|genpass acl|help",
+    ),
+    // Managing queues.
+    (&["admin", "read"], "pause|state qconf|get qconf|list"),
+    (&["admin", "read", "write"], "cron|get cron|list move|state replay|state"),
+    (
+        &["admin", "write"],
+        "deljob loadjob enqueue dequeue pause qpurge move replay qbind qunbind qconf qconf|set qconf|del \
+         cron cron|set cron|del cron|pause cron|resume cron|run",
+    ),
+    // Administering the server.
+    (
+        &["admin"],
+        "shutdown monitor debug bgrewriteaof config config|get config|set config|resetstat config|rewrite \
+         client client|list client|kill client|pause client|unpause \
+         acl acl|setuser acl|getuser acl|deluser acl|list acl|users acl|log acl|dryrun acl|save acl|load \
+         cluster cluster|meet cluster|nodes cluster|myid cluster|info cluster|saveconfig cluster|forget \
+         cluster|reset cluster|leaving slowlog slowlog|get slowlog|len slowlog|reset \
+         latency latency|latest latency|history latency|graph latency|doctor latency|reset",
+    ),
 ];
-/// What each connection may do, although it is about the server: of CLIENT and ACL only what concerns itself.
-const OWN: [&str; 5] = ["client", "command", "time", "hello", "acl"];
 
-/// The category that tells best what a command is for.
-fn purpose(spec: &CommandSpec) -> &'static str {
-    match spec.group {
-        Group::Connection => "connection",
-        Group::Transactions => "transaction",
-        _ if OWN.contains(&spec.name) => "connection",
-        _ if spec.name == "info" => "inspect",
-        Group::Server | Group::Cluster => "admin",
-        _ if OPERATING.contains(&spec.name) => "admin",
-        // It gives jobs back, and is refused without memory because it changes them.
-        _ if spec.name == "nack" => "consume",
-        _ if spec.name == "cancel" || spec.flags.has(Flags::DENYOOM) => "produce",
-        _ if spec.flags.has(Flags::READONLY) => "inspect",
-        _ => "consume",
+impl Form {
+    /// Whether it belongs to a category, named in lower case.
+    pub(crate) fn is_in(&self, category: &str) -> bool {
+        match category {
+            "fast" => self.spec.flags.has(Flags::FAST),
+            "slow" => !self.spec.flags.has(Flags::FAST),
+            "blocking" => self.spec.flags.has(Flags::BLOCKING),
+            "dangerous" => self.is_in("admin"),
+            category => self.categories.contains(&category),
+        }
     }
 }
 
-fn is_in(spec: &CommandSpec, category: &str) -> bool {
-    match category {
-        "read" => spec.flags.has(Flags::READONLY),
-        "write" => spec.flags.has(Flags::WRITE),
-        "fast" => spec.flags.has(Flags::FAST),
-        "slow" => !spec.flags.has(Flags::FAST),
-        "blocking" => spec.flags.has(Flags::BLOCKING),
-        "dangerous" => purpose(spec) == "admin",
-        category => purpose(spec) == category,
+/// The members of a category; `None` if there is none with this name.
+pub(super) fn members(category: &[u8]) -> Option<CommandSet> {
+    match CATEGORIES.into_iter().find(|name| name.as_bytes().eq_ignore_ascii_case(category))? {
+        "all" => Some(CommandSet::ALL),
+        category => Some(Form::all().filter(|form| form.is_in(category)).collect()),
     }
 }
 
-/// The commands of a category; `None` if there is none with this name.
+/// The commands of a category, without those that are in it only by a subcommand; `None` if there is no such category.
 pub fn commands_of(category: &[u8]) -> Option<impl Iterator<Item = &'static CommandSpec>> {
-    let category = CATEGORIES.into_iter().find(|name| name.as_bytes().eq_ignore_ascii_case(category))?;
-    Some(COMMANDS.iter().filter(move |spec| category == "all" || is_in(spec, category)))
+    let members = members(category)?;
+    Some(COMMANDS.iter().filter(move |spec| members.contains(Form::main(spec))))
+}
+
+/// What ACL CAT lists: commands, and the subcommands of those that are in the category only in part.
+pub(crate) fn names_in(category: &[u8]) -> Option<impl Iterator<Item = &'static str>> {
+    let members = members(category)?;
+    let is_implied =
+        move |form: &Form| form.subcommand.is_some() && members.includes(CommandSet::of(form.spec));
+    Some(Form::all().filter(move |form| members.contains(form) && !is_implied(form)).map(|form| form.name))
 }

@@ -7,14 +7,20 @@
 //! a slow hash would hold up everybody on the one thread that there is, and a long random password (ACL GENPASS) needs none.
 
 mod category;
+mod command_set;
 mod rules;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod touch;
+mod upgrade;
 mod user;
 mod users;
 
+pub(crate) use category::names_in;
 pub use category::{CATEGORIES, commands_of};
+pub(crate) use command_set::Form;
 pub use touch::{Need, Right, needs, shell_needs};
+pub(crate) use upgrade::migrate_file_users;
 pub use user::{Denied, User};
 pub use users::{LogEntry, Users, Verified};

@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
-use super::category::commands_of;
+use super::category::members;
+use super::command_set::{CommandSet, Form};
 use super::touch::Right;
-use super::user::{ALL_COMMANDS, PasswordHash, QueueRule, User, hash};
-use crate::command::{COMMANDS, lookup};
+use super::user::{PasswordHash, QueueRule, User, hash};
+use crate::command::{COMMANDS, CommandSpec};
 
 impl User {
-    /// Applies one rule; why not, if it is none.
+    /// Applies one rule; why not, if it is none. The reason never quotes the rule, which may be a mistyped password.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), String> {
         let word = rule.to_ascii_lowercase();
         match (word.as_slice(), rule) {
@@ -18,8 +19,8 @@ impl User {
             (b"resetpass", _) => (self.needs_no_password, self.passwords) = (false, Vec::new()),
             (b"allkeys", _) => self.add_queues(b"*", Right::Both),
             (b"resetkeys", _) => self.queues.clear(),
-            (b"allcommands", _) => self.commands = ALL_COMMANDS,
-            (b"nocommands", _) => self.commands = 0,
+            (b"allcommands", _) => self.commands = CommandSet::ALL,
+            (b"nocommands", _) => self.commands = CommandSet::NONE,
             (b"reset", _) => *self = User::new(&self.name),
             // There are no channels, and payloads need no cleaning; rules for Redis have these words.
             (
@@ -49,25 +50,12 @@ impl User {
                 };
                 self.add_queues(one_word(&rest[split + 1..])?, right);
             }
-            (_, [b'+', name @ ..]) => self.commands |= commands_named(name)?,
-            (_, [b'-', name @ ..]) => self.commands &= !commands_named(name)?,
+            (_, [b'+', name @ ..]) => self.commands.set(commands_named(name)?, true),
+            (_, [b'-', name @ ..]) => self.commands.set(commands_named(name)?, false),
+            (_, [b'"' | b'\'', ..]) => return Err("Syntax error; write rules without quotes".to_owned()),
             _ => return Err("Syntax error".to_owned()),
         }
         Ok(())
-    }
-
-    /// The user that [`User::rules`] has described, perhaps in a later version. Commands that this version lacks mean nothing
-    /// here. Any other rule that it cannot read might take something away, so such a user may do nothing.
-    pub(super) fn of_rules(name: &[u8], rules: &[u8]) -> User {
-        let mut user = User::new(name);
-        for rule in rules.split(|byte| *byte == b' ') {
-            let names_command =
-                matches!(rule, [b'+' | b'-', name @ ..] if name.iter().all(u8::is_ascii_alphabetic));
-            if user.apply(rule).is_err() && !names_command {
-                return User::new(name);
-            }
-        }
-        user
     }
 
     fn add_password(&mut self, password: PasswordHash) {
@@ -92,13 +80,17 @@ impl User {
 
     /// The rules that make this user of a new one.
     pub fn rules(&self) -> String {
+        format!("{} {}", self.rules_without_commands(), self.command_rules())
+    }
+
+    pub(super) fn rules_without_commands(&self) -> String {
         let mut text = String::from(if self.is_on { "on" } else { "off" });
         if self.needs_no_password {
             text += " nopass";
         }
         self.password_hashes().for_each(|digits| text += &format!(" #{digits}"));
         self.queue_rules().for_each(|rule| text += &format!(" {rule}"));
-        text + " " + &self.command_rules()
+        text
     }
 
     /// Its passwords as hexadecimal digits of their hashes.
@@ -124,15 +116,27 @@ impl User {
 
     /// Its commands.
     pub fn command_rules(&self) -> String {
-        // Commands of later versions are among all commands only.
-        let (base, sign, from) = if self.commands >> COMMANDS.len() != 0 {
-            ("+@all", '-', !self.commands)
-        } else {
-            ("-@all", '+', self.commands)
-        };
-        let mut text = base.to_owned();
-        let others = COMMANDS.iter().filter(|spec| from & 1 << spec.index != 0);
-        others.for_each(|spec| text += &format!(" {sign}{}", spec.name));
+        self.write_commands(|spec| self.commands.contains(Form::main(spec)), |form| form.name.to_owned())
+    }
+
+    /// `+@all` or `-@all`, then the commands that differ from it as a whole, each followed by its forms that differ again.
+    pub(super) fn write_commands(
+        &self,
+        is_allowed: impl Fn(&CommandSpec) -> bool,
+        name_of: impl Fn(&Form) -> String,
+    ) -> String {
+        let sign = |allowed| if allowed { '+' } else { '-' };
+        let by_default = self.commands.has_future_commands();
+        let mut text = format!("{}@all", sign(by_default));
+        for spec in &COMMANDS {
+            let allowed = is_allowed(spec);
+            if allowed != by_default {
+                text += &format!(" {}{}", sign(allowed), spec.name);
+            }
+            for form in Form::all_of(spec).iter().filter(|form| self.commands.contains(form) != allowed) {
+                text += &format!(" {}{}", sign(!allowed), name_of(form));
+            }
+        }
         text
     }
 
@@ -153,21 +157,12 @@ pub(super) fn one_word(bytes: &[u8]) -> Result<&[u8], String> {
     Ok(bytes)
 }
 
-fn commands_named(name: &[u8]) -> Result<u64, String> {
-    let text = || String::from_utf8_lossy(name).into_owned();
+fn commands_named(name: &[u8]) -> Result<CommandSet, &'static str> {
     if let Some(category) = name.strip_prefix(b"@") {
-        if category.eq_ignore_ascii_case(b"all") {
-            return Ok(ALL_COMMANDS);
-        }
-        let commands =
-            commands_of(category).ok_or_else(|| format!("there is no category {}; see ACL CAT", text()))?;
-        return Ok(commands.fold(0, |all, spec| all | 1 << spec.index));
+        return members(category).ok_or("there is no such category; see ACL CAT");
     }
-    if name.contains(&b'|') {
-        return Err("subcommands cannot be allowed one by one".to_owned());
-    }
-    let spec = lookup(name).ok_or_else(|| format!("there is no command {}", text()))?;
-    Ok(1 << spec.index)
+    let form = Form::named(name).ok_or("there is no such command or subcommand")?;
+    Ok(if form.subcommand.is_some() { CommandSet::only(form) } else { CommandSet::of(form.spec) })
 }
 
 fn read_hash(digits: &[u8]) -> Result<PasswordHash, String> {

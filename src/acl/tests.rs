@@ -92,7 +92,7 @@ fn every_command_has_a_purpose_and_workers_need_no_right_of_operators() {
 fn wrong_rules_change_nothing_and_do_not_show_passwords() {
     let mut users = users("ann", "on >secret +@produce ~a");
     let before = users.file();
-    for rule in ["+nosuch", "+@nosuch", "%X~a", "%a", "#12", "<other", "what", "+config|get", ""] {
+    for rule in ["+nosuch", "+@nosuch", "%X~a", "%a", "#12", "<other", "what", "+config|nosuch", ""] {
         let error = users.set(b"ann", [b"off".as_slice(), rule.as_bytes()].into_iter()).expect_err(rule);
         assert!(error.contains("ACL SETUSER modifier"), "{error}");
     }
@@ -101,7 +101,7 @@ fn wrong_rules_change_nothing_and_do_not_show_passwords() {
 }
 
 fn rule() -> impl Strategy<Value = String> {
-    let names = prop::sample::select(COMMANDS.iter().map(|spec| spec.name).collect::<Vec<_>>());
+    let names = prop::sample::select(Form::all().map(|form| form.name).collect::<Vec<_>>());
     let categories = prop::sample::select(CATEGORIES.to_vec());
     prop_oneof![
         prop_oneof![
@@ -136,6 +136,8 @@ proptest! {
         again.load(users.file().as_bytes()).expect("what is written loads");
         prop_assert_eq!(again.file(), users.file());
         prop_assert!(again.iter().eq(users.iter()));
+        again.adopt(&users.rules());
+        prop_assert!(again.iter().eq(users.iter()), "the stored rules say the same");
     }
 
     #[test]
@@ -151,4 +153,21 @@ proptest! {
 fn commands_with_short_names_are_found() {
     assert_eq!(lookup(b"ACL").map(|spec| spec.name), Some("acl"));
     assert!(lookup(b"abc").is_none() && lookup(b"").is_none());
+}
+
+#[test]
+fn nodes_without_subcommands_get_no_more_than_the_user_has() {
+    for (rules, command, allowed) in [
+        ("+@connection", "client", true),
+        ("+@connection +config", "acl", false),
+        ("+@all -acl|setuser", "acl", false),
+        ("+@read", "qconf", false),
+        ("+@read", "qlen", true),
+    ] {
+        let stored = users("ann", &format!("on ~* {rules}")).get(b"ann").expect("it was made").stored_rules();
+        assert!(!stored.contains('|'), "{stored}");
+        let known: Vec<&str> = stored.split(' ').filter(|word| !word.contains('X')).collect();
+        let user = User::of_stored_rules(b"ann", known.join(" ").as_bytes());
+        assert_eq!(user.may_run_named(command).is_ok(), allowed, "{rules}");
+    }
 }

@@ -1,6 +1,7 @@
 //! What each request does to which queues.
 
-use crate::command::ShellCommand;
+use super::command_set::Form;
+use crate::command::{ShellCommand, lookup};
 use crate::engine::{
     Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, ReplayJobs, Request, TopicRequest,
 };
@@ -64,10 +65,8 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::QPeek { queue, .. }
         | Request::QStat { queue }
         | Request::Global(Global::Len(queue) | Global::Queue(queue))
-        | Request::Pause { queue, change: None, .. } => see(Need::Queue(queue, Right::Read)),
-        Request::Pause { queue, change: Some(_), .. } | Request::QPurge { queue, .. } => {
-            see(Need::Queue(queue, Right::Both))
-        }
+        | Request::Pause { queue, change: None, broadcast: false } => see(Need::Queue(queue, Right::Read)),
+        Request::Pause { queue, .. } | Request::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
         Request::QConf(request) => needs_of_qconf(request, see),
         Request::Move { from, what } => {
             see(Need::Queue(from, Right::Both));
@@ -146,8 +145,10 @@ fn moved_into<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
 
 /// What a command of the shell needs, if it needs anything.
 pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'static>> {
-    let is_one_of =
-        |words: &[&str]| words.iter().any(|word| args.at(1).eq_ignore_ascii_case(word.as_bytes()));
+    let unless_own = |name: &[u8]| {
+        let is_own = lookup(name).is_some_and(|spec| Form::of_request(spec, args.iter()).is_in("connection"));
+        (!is_own).then_some(Need::Operator)
+    };
     match command {
         ShellCommand::Auth
         | ShellCommand::Ping
@@ -166,8 +167,8 @@ pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'stati
         | ShellCommand::Unwatch
         | ShellCommand::Readonly
         | ShellCommand::Readwrite => None,
-        ShellCommand::Client => (!is_one_of(&OWN_CLIENT)).then_some(Need::Operator),
-        ShellCommand::Acl => (!is_one_of(&["whoami", "cat", "genpass", "help"])).then_some(Need::Operator),
+        ShellCommand::Client => unless_own(b"client"),
+        ShellCommand::Acl => unless_own(b"acl"),
         ShellCommand::Config
         | ShellCommand::Slowlog
         | ShellCommand::Latency
@@ -177,17 +178,3 @@ pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'stati
         | ShellCommand::Bgrewriteaof => Some(Need::Operator),
     }
 }
-
-/// What CLIENT does to the connection that says it, and to no other.
-const OWN_CLIENT: [&str; 10] = [
-    "id",
-    "info",
-    "getname",
-    "setname",
-    "setinfo",
-    "reply",
-    "no-evict",
-    "no-touch",
-    "tracking",
-    "maint_notifications",
-];

@@ -4,12 +4,10 @@ use std::fmt;
 
 use sha2::{Digest as _, Sha256};
 
-use super::touch::{Need, Right};
-use crate::command::{CommandSpec, lookup};
-use crate::types::{JobId, glob};
-
-/// All commands, those of later versions too.
-pub(super) const ALL_COMMANDS: u64 = u64::MAX;
+use super::command_set::{CommandSet, Form};
+use super::touch::{Need, Right, shell_needs};
+use crate::command::{CommandSpec, Runs, ShellCommand};
+use crate::types::{Args, JobId, glob};
 
 /// A user and what it may do.
 #[derive(Clone, PartialEq, Eq)]
@@ -19,8 +17,7 @@ pub struct User {
     /// Any password is right.
     pub(super) needs_no_password: bool,
     pub(super) passwords: Vec<PasswordHash>,
-    /// A bit for each command, by its index.
-    pub(super) commands: u64,
+    pub(super) commands: CommandSet,
     pub(super) queues: Vec<QueueRule>,
 }
 
@@ -85,7 +82,7 @@ impl User {
             is_on: false,
             needs_no_password: false,
             passwords: Vec::new(),
-            commands: 0,
+            commands: CommandSet::NONE,
             queues: Vec::new(),
         }
     }
@@ -96,7 +93,7 @@ impl User {
         User {
             is_on: true,
             needs_no_password: true,
-            commands: ALL_COMMANDS,
+            commands: CommandSet::ALL,
             queues: vec![all],
             ..User::new(b"default")
         }
@@ -109,16 +106,42 @@ impl User {
 
     /// Whether it may do everything, so that nothing need be asked any more.
     pub fn is_unrestricted(&self) -> bool {
-        self.is_on && self.commands == ALL_COMMANDS && self.has_all_queues()
+        self.is_on && self.commands == CommandSet::ALL && self.has_all_queues()
     }
 
-    /// Whether a command is among its commands.
+    /// Whether a command is among its commands. Single subcommands may be exceptions.
     pub fn may_run(&self, spec: &CommandSpec) -> Result<(), Denied> {
-        if self.is_on && self.commands & 1 << spec.index != 0 {
-            Ok(())
-        } else {
-            Err(Denied::Command(spec.name))
+        self.may_run_form(Form::main(spec))
+    }
+
+    /// The same for a name such as `cron|list`, which must exist.
+    pub(crate) fn may_run_named(&self, name: &str) -> Result<(), Denied> {
+        self.may_run_form(Form::named(name.as_bytes()).expect("callers name commands that exist"))
+    }
+
+    /// Checks all that a request's command and subcommand decide. Its queues are checked once it is parsed.
+    pub(crate) fn may_send(&self, spec: &CommandSpec, args: &Args<'_>) -> Result<(), Denied> {
+        self.may_run_form(Form::of_request(spec, args.iter()))?;
+        match spec.runs {
+            // `+config|get` must work without CONFIG SET, which is what makes an operator.
+            Runs::InShell(ShellCommand::Config) if self.has_all_queues() => Ok(()),
+            Runs::InShell(command) => {
+                shell_needs(command, args).map_or(Ok(()), |need| self.may(need, |_| None))
+            }
+            Runs::InEngine(_) => Ok(()),
         }
+    }
+
+    fn may_run_form(&self, form: &Form) -> Result<(), Denied> {
+        if self.is_on && self.commands.contains(form) {
+            return Ok(());
+        }
+        Err(Denied::Command(if self.commands.has_part_of(form.spec) { form.name } else { form.spec.name }))
+    }
+
+    /// Whether it has all queues and CONFIG SET, be it switched on or not.
+    pub(super) fn is_operator(&self) -> bool {
+        self.has_all_queues() && Form::named(b"config|set").is_some_and(|form| self.commands.contains(form))
     }
 
     /// Whether it may fetch and look at the jobs of a queue; with `*`, of all.
@@ -140,7 +163,7 @@ impl User {
     pub fn has_kept_rights_of(&self, earlier: &User) -> bool {
         let has_queues =
             self.has_all_queues() || earlier.queues.iter().all(|rule| self.queues.contains(rule));
-        self.is_on && earlier.commands & !self.commands == 0 && has_queues
+        self.is_on && self.commands.includes(earlier.commands) && has_queues
     }
 
     /// Whether it has what a request needs. `queue_of` tells where a job is. A job whose queue is not known is no reason to
@@ -155,11 +178,8 @@ impl User {
             Need::Job(job, right) => queue_of(&job).map_or(Ok(()), |queue| self.may_use(&queue, right)),
             Need::AllQueues if self.has_all_queues() => Ok(()),
             Need::AllQueues => Err(Denied::AllQueues),
-            Need::Operator => {
-                let config = lookup(b"config").expect("there is such a command");
-                let is_operator = self.has_all_queues() && self.may_run(config).is_ok();
-                if is_operator { Ok(()) } else { Err(Denied::Operator) }
-            }
+            Need::Operator if self.is_on && self.is_operator() => Ok(()),
+            Need::Operator => Err(Denied::Operator),
         }
     }
 

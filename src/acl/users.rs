@@ -89,16 +89,8 @@ impl Users {
             return Err("Usernames can't contain spaces or null characters".to_owned());
         }
         let mut user = self.users.get(name).map_or_else(|| User::new(name), |user| User::clone(user));
-        for rule in rules {
-            user.apply(rule).map_err(|why| {
-                // What follows > or < is a password.
-                let shown = if matches!(rule, [b'>' | b'<', ..]) {
-                    "a password".into()
-                } else {
-                    String::from_utf8_lossy(rule)
-                };
-                format!("Error in ACL SETUSER modifier '{shown}': {why}")
-            })?;
+        for (number, rule) in (1..).zip(rules) {
+            user.apply(rule).map_err(|why| format!("Error in ACL SETUSER modifier {number}: {why}"))?;
         }
         self.users.insert(name.to_vec(), Arc::new(user));
         Ok(())
@@ -160,13 +152,14 @@ impl Users {
     pub fn rules(&self) -> UserRules {
         let untold = User::default_user();
         let told = self.iter().filter(|user| ***user != untold);
-        told.map(|user| (user.name().into(), user.rules().into_bytes().into())).collect()
+        told.map(|user| (user.name().into(), user.stored_rules().into_bytes().into())).collect()
     }
 
     /// Takes the users that these rules describe instead of those that there are.
     pub fn adopt(&mut self, rules: &UserRules) {
         self.users = Users::default().users;
-        let users = rules.iter().map(|(name, rules)| (name.to_vec(), Arc::new(User::of_rules(name, rules))));
+        let users =
+            rules.iter().map(|(name, rules)| (name.to_vec(), Arc::new(User::of_stored_rules(name, rules))));
         self.users.extend(users);
     }
 

@@ -9,7 +9,7 @@ use super::server::Server;
 use super::sight;
 use crate::acl::{self, Denied, LogEntry, Need, User};
 use crate::command::reply::refusal_text;
-use crate::command::{CommandError, CommandSpec, Runs};
+use crate::command::{CommandError, CommandSpec};
 use crate::engine::Request;
 use crate::types::{Args, JobId, Span};
 
@@ -44,11 +44,7 @@ impl Server {
             self.clients.acting(slot).authenticated = true;
             return Ok(Standing::Unrestricted);
         }
-        let need = match spec.runs {
-            Runs::InShell(command) => acl::shell_needs(command, args),
-            Runs::InEngine(_) => None,
-        };
-        let may = user.may_run(spec).and_then(|()| need.map_or(Ok(()), |need| user.may(need, |_| None)));
+        let may = user.may_send(spec, args);
         if may.is_err()
             && let Some(transaction) = &mut self.clients.acting(slot).about.transaction
         {
@@ -96,6 +92,10 @@ impl Server {
 
     /// Whether a user has all that a request needs.
     pub(super) fn judge(&self, user: &User, request: &Request<'_>) -> Result<(), Denied> {
+        if let Request::AddUnique(_) = request {
+            // ACKJOB … THEN makes this request too.
+            user.may_run_named("addjob")?;
+        }
         let queue_of = |id: &JobId| self.engine.queue_of(id).map(Into::into);
         let mut outcome = Ok(());
         acl::needs(request, &mut |need: Need<'_>| {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::durable;
 use super::process::os_text;
 use super::server::Server;
-use crate::acl::Users;
+use crate::acl::{Users, migrate_file_users};
 use crate::engine::{Control, Input, UserRules, UsersChange};
 
 impl Server {
@@ -17,12 +17,20 @@ impl Server {
     /// that nobody has touched undoes no command, and neither does the file of a new node.
     pub(super) fn start_users(&mut self) -> Result<(), String> {
         self.adopt_users();
-        if self.config.aclfile.is_none() {
-            return Ok(());
+        if self.config.aclfile.is_some() {
+            let (text, file) = self.read_users()?;
+            let mut edits = difference(self.engine.users_in_file(), &file);
+            migrate_file_users(&text, self.engine.users_in_file(), &self.users, &mut edits.set);
+            self.submit_users(UsersChange { file: Some(file), yields: !self.engine.knows_users(), ..edits })?;
         }
-        let file = self.read_users()?;
-        let edits = difference(self.engine.users_in_file(), &file);
-        self.submit_users(UsersChange { file: Some(file), yields: !self.engine.knows_users(), ..edits })
+        for user in self.users.iter().filter(|user| user.has_earlier_read_category()) {
+            tracing::warn!(
+                user = %String::from_utf8_lossy(user.name()),
+                "this user has the administrative commands that +@read included before 0.2.0; \
+                 to remove them, run ACL SETUSER with -@all followed by its categories"
+            );
+        }
+        Ok(())
     }
 
     /// ACL SETUSER and DELUSER: these are the users from now on.
@@ -32,7 +40,7 @@ impl Server {
 
     /// ACL LOAD: the users of the file, and no others.
     pub(super) fn load_users(&mut self) -> Result<(), String> {
-        let file = self.read_users()?;
+        let (_, file) = self.read_users()?;
         let change = difference(&self.users.rules(), &file);
         self.submit_users(UsersChange { file: Some(file), ..change })
     }
@@ -88,14 +96,15 @@ impl Server {
         Ok(self.config.path_of(path))
     }
 
-    fn read_users(&self) -> Result<UserRules, String> {
+    /// The text of `aclfile`, and its users.
+    fn read_users(&self) -> Result<(Vec<u8>, UserRules), String> {
         let path = self.aclfile()?;
         let text = std::fs::read(&path).map_err(|error| {
             format!("aclfile {}: {} (make an empty one to begin with)", path.display(), os_text(&error))
         })?;
         let mut users = Users::default();
         users.load(&text).map_err(|why| format!("aclfile {}: {why}", path.display()))?;
-        Ok(users.rules())
+        Ok((text, users.rules()))
     }
 }
 

@@ -51,7 +51,7 @@ fn a_user_without_commands_can_run_none() {
 }
 
 /// The ways to a queue, or to a job in it.
-const WAYS: &[&str] = &[
+pub const WAYS: &[&str] = &[
     "ADDJOB $queue x 0",
     "ADDJOB $queue x 0 DEDUP k",
     "ADDJOBS $queue 0 BODIES x y",

@@ -11,6 +11,7 @@ mod support;
 mod tools;
 
 mod acl;
+mod acl_categories;
 mod acl_cluster;
 mod acl_http;
 mod aof;

@@ -9,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use super::request::Request;
 use super::response::Response;
 use crate::acl::{User, Users, Verified};
-use crate::command::lookup;
 use crate::types::FoundJob;
 use crate::types::extras::{ENDED, ENDED_IN};
 
@@ -73,8 +72,7 @@ fn token(field: &[u8]) -> Option<(Vec<u8>, bool)> {
 impl Caller {
     /// Refuses what the user could not learn by this command, either.
     pub(super) fn check_command(&self, name: &str) -> Result<(), Response> {
-        let spec = lookup(name.as_bytes()).expect("routes name commands that exist");
-        self.user.may_run(spec).map_err(|denied| Response::text(403, denied.text(&self.user) + "\n"))
+        self.user.may_run_named(name).map_err(|denied| Response::text(403, denied.text(&self.user) + "\n"))
     }
 
     /// Refuses a look at a queue that is not the user's; `None` stands for all queues.

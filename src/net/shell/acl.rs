@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
-use crate::acl::{CATEGORIES, User, commands_of};
+use crate::acl::{CATEGORIES, User, names_in};
 use crate::command::{Runs, integer, resolve};
 use crate::net::server::Server;
 use crate::resp::Value;
@@ -34,11 +34,8 @@ impl Server {
             (b"setuser", 3..) => self.acl_set(slot, args),
             (b"deluser", 3..) => self.acl_delete(slot, args),
             (b"cat", 2) => self.reply(slot, Value::Array(CATEGORIES.iter().map(|name| Value::bulk(*name)).collect())),
-            (b"cat", 3) => match commands_of(args.at(2)) {
-                Some(commands) => {
-                    let names = commands.map(|spec| Value::bulk(spec.name)).collect();
-                    self.reply(slot, Value::Array(names));
-                }
+            (b"cat", 3) => match names_in(args.at(2)) {
+                Some(names) => self.reply(slot, names.map(Value::bulk).collect()),
                 None => self.refuse(slot, b"ERR Unknown category; ACL CAT lists them"),
             },
             (b"genpass", 2 | 3) => self.acl_genpass(slot, args),
@@ -133,10 +130,8 @@ impl Server {
             Ok(spec) => spec,
             Err(error) => return self.refuse(slot, &error.text()),
         };
-        let outcome = user.may_run(spec).and_then(|()| match spec.runs {
-            Runs::InShell(shell) => {
-                crate::acl::shell_needs(shell, &command).map_or(Ok(()), |need| user.may(need, |_| None))
-            }
+        let outcome = user.may_send(spec, &command).and_then(|()| match spec.runs {
+            Runs::InShell(_) => Ok(()),
             Runs::InEngine(parse) => parse(command).map_or(Ok(()), |request| self.judge(&user, &request)),
         });
         match outcome {

@@ -1,0 +1,120 @@
+//! The units in which commands are allowed, and sets of them.
+
+use std::sync::LazyLock;
+
+use super::category::DECLARED;
+use crate::command::{COMMANDS, CommandSpec, lookup};
+
+/// A subcommand, or the main form of a command: all its uses that name no declared subcommand.
+#[derive(Debug)]
+pub(crate) struct Form {
+    /// As rules write it: `config|get`, or `config`.
+    pub(super) name: &'static str,
+    pub(super) spec: &'static CommandSpec,
+    pub(super) subcommand: Option<&'static str>,
+    pub(super) categories: &'static [&'static str],
+    bit: u128,
+}
+
+/// The forms of each command by its index, the main form first.
+static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
+    let mut table: Vec<Vec<Form>> = COMMANDS.iter().map(|_| Vec::new()).collect();
+    let mut bit = 1;
+    for (categories, names) in DECLARED {
+        for name in names.split(' ') {
+            assert_ne!(bit, FUTURE_COMMANDS, "a set has a bit for each form");
+            let (command, subcommand) = name.split_once('|').unzip();
+            let spec = lookup(command.unwrap_or(name).as_bytes()).expect("declared commands exist");
+            table[usize::from(spec.index)].push(Form { name, spec, subcommand, categories, bit });
+            bit <<= 1;
+        }
+    }
+    for (forms, spec) in table.iter_mut().zip(&COMMANDS) {
+        forms.sort_by_key(|form| form.subcommand);
+        assert_eq!(forms.first().map(|form| form.name), Some(spec.name), "each command has categories");
+    }
+    table
+});
+
+/// Stands for the commands of later versions, which only `+@all` allows.
+const FUTURE_COMMANDS: u128 = 1 << 127;
+
+impl Form {
+    pub(super) fn all() -> impl Iterator<Item = &'static Form> {
+        FORMS.iter().flatten()
+    }
+
+    pub(super) fn all_of(spec: &CommandSpec) -> &'static [Form] {
+        &FORMS[usize::from(spec.index)]
+    }
+
+    pub(super) fn main(spec: &CommandSpec) -> &'static Form {
+        &Form::all_of(spec)[0]
+    }
+
+    /// The form with this name, in any case.
+    pub(crate) fn named(name: &[u8]) -> Option<&'static Form> {
+        let spec = lookup(name.split(|byte| *byte == b'|').next()?)?;
+        Form::all_of(spec).iter().find(|form| form.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// The form that a request uses. `words` begins with the command's name.
+    pub(crate) fn of_request<'a>(
+        spec: &CommandSpec,
+        mut words: impl Iterator<Item = &'a [u8]>,
+    ) -> &'static Form {
+        let forms = Form::all_of(spec);
+        let word = match forms {
+            // STATE follows the queue's name. With further words, the request may change something.
+            [_, Form { subcommand: Some("state"), .. }] => words.nth(2).filter(|_| words.next().is_none()),
+            _ => words.nth(1),
+        };
+        let is_named = |name: &str| word.is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+        forms.iter().find(|form| form.subcommand.is_some_and(is_named)).unwrap_or(&forms[0])
+    }
+}
+
+/// A set of forms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CommandSet(u128);
+
+impl CommandSet {
+    pub(super) const NONE: CommandSet = CommandSet(0);
+    /// All commands, those of later versions too.
+    pub(super) const ALL: CommandSet = CommandSet(u128::MAX);
+
+    /// A command with all its subcommands.
+    pub(super) fn of(spec: &CommandSpec) -> CommandSet {
+        Form::all_of(spec).iter().collect()
+    }
+
+    pub(super) fn only(form: &Form) -> CommandSet {
+        CommandSet(form.bit)
+    }
+
+    pub(super) fn contains(self, form: &Form) -> bool {
+        self.0 & form.bit != 0
+    }
+
+    pub(super) fn includes(self, other: CommandSet) -> bool {
+        other.0 & !self.0 == 0
+    }
+
+    pub(super) fn has_part_of(self, spec: &CommandSpec) -> bool {
+        self.0 & CommandSet::of(spec).0 != 0
+    }
+
+    pub(super) fn has_future_commands(self) -> bool {
+        self.0 & FUTURE_COMMANDS != 0
+    }
+
+    pub(super) fn set(&mut self, forms: CommandSet, allowed: bool) {
+        self.0 = if allowed { self.0 | forms.0 } else { self.0 & !forms.0 };
+    }
+}
+
+impl<'a> FromIterator<&'a Form> for CommandSet {
+    fn from_iter<Forms: IntoIterator<Item = &'a Form>>(forms: Forms) -> CommandSet {
+        CommandSet(forms.into_iter().fold(0, |bits, form| bits | form.bit))
+    }
+}

@@ -1,0 +1,52 @@
+//! Users as nodes.conf stores them and nodes send them to each other.
+//!
+//! The text is a list of rules with categories expanded. Nodes before 0.2.0 know no subcommands: they disable a user
+//! whose rules contain `|`, and skip unknown commands made of letters. So each command is first allowed or denied
+//! as a whole, and the exceptions follow in letters only: `+qconfXget`, or `-clientX` for the main form.
+
+use super::command_set::{CommandSet, Form};
+use super::user::User;
+use crate::command::{CommandSpec, lookup};
+
+impl User {
+    pub(super) fn stored_rules(&self) -> String {
+        let commands = self.write_commands(|spec| self.is_allowed_at_older_nodes(spec), stored_name);
+        format!("{} {commands}", self.rules_without_commands())
+    }
+
+    /// Reads [`User::stored_rules`], perhaps of a later version. Commands that this version lacks mean nothing
+    /// here. Any other rule that it cannot read might take something away, so such a user may do nothing.
+    pub(super) fn of_stored_rules(name: &[u8], rules: &[u8]) -> User {
+        let mut user = User::new(name);
+        for rule in rules.split(|byte| *byte == b' ') {
+            if user.apply(rule).is_ok() {
+                continue;
+            }
+            match rule {
+                [first @ (b'+' | b'-'), word @ ..] if word.iter().all(u8::is_ascii_alphabetic) => {
+                    let forms = stored_form(word).map_or(CommandSet::NONE, CommandSet::only);
+                    user.commands.set(forms, *first == b'+');
+                }
+                _ => return User::new(name),
+            }
+        }
+        user
+    }
+
+    /// Whether allowing the whole command gives no more than the user has. Users without CONFIG can use only the
+    /// `@connection` subcommands of CLIENT and ACL, at any node.
+    fn is_allowed_at_older_nodes(&self, spec: &CommandSpec) -> bool {
+        let is_guarded = matches!(spec.name, "client" | "acl") && !self.is_operator();
+        let mut usable = Form::all_of(spec).iter().filter(|form| !is_guarded || form.is_in("connection"));
+        usable.all(|form| self.commands.contains(form))
+    }
+}
+
+fn stored_name(form: &Form) -> String {
+    format!("{}X{}", form.spec.name, form.subcommand.unwrap_or_default().replace(['-', '_'], ""))
+}
+
+fn stored_form(word: &[u8]) -> Option<&'static Form> {
+    let spec = lookup(word.split(|byte| *byte == b'X').next()?)?;
+    Form::all_of(spec).iter().find(|form| stored_name(form).as_bytes() == word)
+}

@@ -1,0 +1,77 @@
+//! Users that a version before 0.2.0 stored. There, `@read` and `@write` followed the flags of COMMAND, and
+//! `@connection` had all of CLIENT and ACL.
+//!
+//! Stored rules name commands, not categories. Only the ACL file can tell that a right came from a category.
+
+use super::category::members;
+use super::command_set::{CommandSet, Form};
+use super::user::User;
+use super::users::Users;
+use crate::command::{COMMANDS, CommandSpec, Flags};
+use crate::engine::UserRules;
+
+/// Corrects `edits`, the lines of the ACL file `text` that differ from `last_read`. A line that differs only because
+/// its categories expand differently is no edit: it must not restore a deleted user or a revoked password. Its user
+/// just loses the commands that the categories no longer have.
+pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &Users, edits: &mut UserRules) {
+    let mut earlier = Users::default();
+    if earlier.load(&with_earlier_categories(text)).is_err() {
+        return;
+    }
+    edits.retain(|name, rules| {
+        let stored = last_read.get(name).map(|rules| User::of_stored_rules(name, rules));
+        let Some(stored) = stored.filter(|stored| earlier.get(name).is_some_and(|user| **user == *stored))
+        else {
+            return true;
+        };
+        let Some(mut user) = current.get(name).map(|user| User::clone(user)) else { return false };
+        let line = User::of_stored_rules(name, rules);
+        // Rewriting a user could override a change that this node has missed, so rights without effect stay.
+        let has_effect = |form: &Form| user.is_operator() || !matches!(form.spec.name, "client" | "acl");
+        let dropped =
+            Form::all().filter(|form| stored.commands.contains(form) && !line.commands.contains(form));
+        let lost: CommandSet =
+            dropped.filter(|form| user.commands.contains(form) && has_effect(form)).collect();
+        user.commands.set(lost, false);
+        *rules = user.stored_rules().into_bytes().into();
+        lost != CommandSet::NONE
+    });
+}
+
+impl User {
+    /// Whether it has everything that `+@read` gave before 0.2.0, but neither `+@all` nor `+@admin`.
+    pub(crate) fn has_earlier_read_category(&self) -> bool {
+        let has = |category: &[u8]| {
+            earlier_members(category).all(|spec| self.commands.includes(CommandSet::of(spec)))
+        };
+        !self.commands.has_future_commands() && has(b"read") && !has(b"admin")
+    }
+}
+
+fn earlier_members(category: &[u8]) -> impl Iterator<Item = &'static CommandSpec> {
+    let current = members(category).unwrap_or(CommandSet::NONE);
+    COMMANDS.iter().filter(move |spec| match (category, spec.name) {
+        (b"read", _) => spec.flags.has(Flags::READONLY),
+        (b"write", _) => spec.flags.has(Flags::WRITE),
+        (_, "client" | "acl") => matches!(category, b"connection" | b"slow"),
+        _ => current.contains(Form::main(spec)),
+    })
+}
+
+/// The file with each category replaced by the commands that it had.
+fn with_earlier_categories(text: &[u8]) -> Vec<u8> {
+    let mut expanded = Vec::new();
+    for piece in text.split_inclusive(u8::is_ascii_whitespace) {
+        let word = piece.trim_ascii_end().to_ascii_lowercase();
+        match word.as_slice() {
+            [sign @ (b'+' | b'-'), b'@', category @ ..] if category != b"all" => {
+                for spec in earlier_members(category) {
+                    expanded.extend([&[*sign], spec.name.as_bytes(), b" "].concat());
+                }
+                expanded.extend(&piece[word.len()..]);
+            }
+            _ => expanded.extend(piece),
+        }
+    }
+    expanded
+}
