@@ -31,6 +31,9 @@ fn was_purged(created: Ctime, purged_until: UnixMillis) -> bool {
 
 /// What the name of a field begins with that holds the time of a purge with a filter.
 const PURGED_WHERE: &[u8] = b"purged-until where ";
+/// The same for a filter that compares a quoted number as text. Under `PURGED_WHERE` such a value counts as a number: a
+/// stored purge must keep its meaning, or an upgrade would delete jobs that it spared. Nodes before 0.2.0 skip this field.
+const PURGED_WHERE_TEXT: &[u8] = b"purged-until where-text ";
 
 /// Whether a field holds the time of a purge, with a filter or without.
 pub(super) fn is_of_purge(field: &[u8]) -> bool {
@@ -47,7 +50,10 @@ pub struct Purge {
 impl Purge {
     /// The purge that a field of a queue's policy says.
     pub(super) fn read(field: &[u8], value: &[u8]) -> Option<Purge> {
-        let filter = Filter::parse(field.strip_prefix(PURGED_WHERE)?).ok()?;
+        let filter = match field.strip_prefix(PURGED_WHERE) {
+            Some(text) => Filter::parse(text).ok()?.with_numbers_unquoted(),
+            None => Filter::parse(field.strip_prefix(PURGED_WHERE_TEXT)?).ok()?,
+        };
         Some(Purge { filter, until: UnixMillis::parse(&[value]).ok()? })
     }
 }
@@ -73,6 +79,9 @@ impl Engine {
         let until = self.now.max(self.last_ctime.millis());
         let value: Box<[u8]> = until.0.to_string().into_bytes().into();
         let field: Box<[u8]> = match filter {
+            Some(filter) if *filter != filter.clone().with_numbers_unquoted() => {
+                [PURGED_WHERE_TEXT, filter.text()].concat().into()
+            }
             Some(filter) => [PURGED_WHERE, filter.text()].concat().into(),
             None => PolicyField::PurgedUntil.name().as_bytes().into(),
         };

@@ -13,6 +13,7 @@
 use std::fmt;
 
 use super::Extras;
+use super::decimal::Decimal;
 use super::extras::{ATTRIBUTES, Pairs};
 
 /// Most bytes of a filter.
@@ -33,7 +34,7 @@ struct Condition {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Test {
-    Is(Comparison, Box<[u8]>),
+    Is(Comparison, Word),
     In(Box<[Box<[u8]>]>),
     Prefix(Box<[u8]>),
     Exists,
@@ -91,7 +92,7 @@ impl fmt::Display for FilterError {
 
 impl std::error::Error for FilterError {}
 
-/// A piece of the text. What was quoted is no sign and no keyword.
+/// A piece of the text. What was quoted is no sign, no keyword and no number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Word {
     text: Vec<u8>,
@@ -125,6 +126,16 @@ impl Filter {
         &self.text
     }
 
+    /// The filter as versions before 0.2.0 read it: a quoted number is still a number.
+    pub(crate) fn with_numbers_unquoted(mut self) -> Filter {
+        for condition in &mut self.conditions {
+            if let Test::Is(_, word) = &mut condition.test {
+                word.quoted &= Decimal::parse(&word.text).is_none();
+            }
+        }
+        self
+    }
+
     /// Whether a job with these extras passes.
     pub fn admits(&self, extras: &Extras<'_>) -> bool {
         let attributes = extras.get(ATTRIBUTES).unwrap_or_default();
@@ -145,10 +156,10 @@ impl Filter {
 
 impl Comparison {
     /// Numbers are compared as numbers, everything else byte by byte, which is right for dates that begin with the year.
-    fn holds(self, value: &[u8], other: &[u8]) -> bool {
-        let order = match (number(value), number(other)) {
-            (Some(value), Some(other)) => value.total_cmp(&other),
-            _ => value.cmp(other),
+    fn holds(self, value: &[u8], other: &Word) -> bool {
+        let order = match (Decimal::parse(value), Decimal::parse(&other.text)) {
+            (Some(value), Some(number)) if !other.quoted => value.compare(number),
+            _ => value.cmp(&other.text),
         };
         match self {
             Comparison::Equal => order.is_eq(),
@@ -161,19 +172,12 @@ impl Comparison {
     }
 }
 
-/// Digits with a sign and a point. Words such as `inf` and `1e5` are no numbers, since they may be names.
-fn number(text: &[u8]) -> Option<f64> {
-    let plain = text.iter().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'+' | b'.'));
-    // Both zeros are one number.
-    if plain { std::str::from_utf8(text).ok()?.parse::<f64>().ok().map(|number| number + 0.0) } else { None }
-}
-
 fn split(text: &[u8]) -> Result<Vec<Word>, FilterError> {
     let mut words = Vec::new();
     let mut rest = text;
     while let Some((&first, behind)) = rest.split_first() {
         match first {
-            b' ' | b'\t' | b'\r' | b'\n' => rest = behind,
+            _ if first.is_ascii_whitespace() => rest = behind,
             b'"' | b'\'' => {
                 let (text, behind) = quoted(behind, first)?;
                 words.push(Word { text, quoted: true });
@@ -188,7 +192,8 @@ fn split(text: &[u8]) -> Result<Vec<Word>, FilterError> {
                 let ends = |byte: &u8| {
                     byte.is_ascii_whitespace() || b"(),\"'".contains(byte) || is_operator(*byte) != is_sign
                 };
-                let len = rest.iter().position(ends).unwrap_or(rest.len());
+                // The first byte always belongs to the word, so the loop advances.
+                let len = 1 + behind.iter().position(ends).unwrap_or(behind.len());
                 words.push(Word { text: rest[..len].to_vec(), quoted: false });
                 rest = &rest[len..];
             }
@@ -225,7 +230,7 @@ fn condition(rest: &mut &[Word]) -> Result<Condition, FilterError> {
     *rest = behind;
     let comparison = COMPARISONS.iter().find(|(sign, _)| operator.is(sign));
     let test = match comparison {
-        Some((_, comparison)) => Test::Is(*comparison, value(rest, "a value")?),
+        Some((_, comparison)) => Test::Is(*comparison, operand(rest, "a value")?),
         None if operator.is("PREFIX") => Test::Prefix(value(rest, "a value")?),
         None if operator.is("EXISTS") => Test::Exists,
         None if operator.is("IN") => {
@@ -246,13 +251,17 @@ fn condition(rest: &mut &[Word]) -> Result<Condition, FilterError> {
 const OPERATOR: &str = "=, !=, <, <=, >, >=, IN, PREFIX or EXISTS behind the name";
 
 fn value(rest: &mut &[Word], what: &'static str) -> Result<Box<[u8]>, FilterError> {
+    operand(rest, what).map(|word| word.text.into())
+}
+
+fn operand(rest: &mut &[Word], what: &'static str) -> Result<Word, FilterError> {
     let is_text = |word: &Word| {
         word.quoted || !(["(", ")", ",", "AND"].iter().any(|sign| word.is(sign)) || is_operator(word.text[0]))
     };
     match rest.split_first() {
         Some((word, behind)) if is_text(word) => {
             *rest = behind;
-            Ok(word.text.clone().into())
+            Ok(word.clone())
         }
         _ => expected(rest, what),
     }

@@ -3,6 +3,7 @@
 mod args;
 mod body;
 mod counted;
+mod decimal;
 #[cfg(feature = "server")]
 mod derived_id;
 mod ended;

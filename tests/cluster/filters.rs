@@ -40,3 +40,19 @@ fn a_purge_with_a_filter_reaches_a_node_that_was_away_and_spares_later_jobs() {
     assert_eq!([0, 1, 2].map(|place| net.say(place, "QLEN q")), [":1201", ":1200", ":1200"]);
     assert_eq!(net.jobs(), 2 * 3600 + 1);
 }
+
+#[test]
+fn a_purge_compares_numbers_exactly_and_quoted_values_as_text() {
+    for (filter, purged, kept) in [
+        ("n = 1234567890123456789", "1234567890123456789", "1234567890123456790"),
+        ("n <= 0.1", "+.10", "0.10000000000000000001"),
+        ("n = '007'", "007", "7"),
+        ("n > '100'", "99", "0200"),
+    ] {
+        let mut net = Net::cluster(3);
+        let jobs = [purged, kept].map(|n| net.add_job(0, &format!("ADDJOB q x 1000 ATTR n {n}")));
+        net.say(1, &format!("QPURGE q WHERE \"{filter}\""));
+        net.run(Millis(1000));
+        assert_eq!(jobs.map(|job| net.holders(&job)), [0, 3], "{filter}");
+    }
+}
