@@ -27,6 +27,12 @@ impl Engine {
         Some(self.facts_of(id, queue))
     }
 
+    /// The next jobs of a queue, at most `count`, in the order of QPEEK.
+    pub fn next_jobs(&self, name: &[u8], count: usize) -> Vec<JobDetails> {
+        let Some((_, queue)) = self.queues.find_queue(name) else { return Vec::new() };
+        queue.iter(&self.jobs).take(count).map(|index| self.job_details(&self.jobs[index])).collect()
+    }
+
     /// A job, in whatever state; `None` if this node does not know it.
     pub fn job(&self, id: &JobId) -> Option<JobDetails> {
         self.jobs.find(id).map(|index| self.job_details(&self.jobs[index]))

@@ -10,6 +10,13 @@ pub fn status(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'+', text);
 }
 
+/// A status that is known to have no line end inside.
+pub fn plain_status(out: &mut Vec<u8>, text: &[u8]) {
+    out.push(b'+');
+    out.extend_from_slice(text);
+    out.extend_from_slice(b"\r\n");
+}
+
 /// An error: its code and text, without the leading dash. Line ends inside become blanks.
 pub fn error(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'-', text);
@@ -212,5 +219,10 @@ mod tests {
             let bytes = written(|out| status(out, text.as_bytes()));
             prop_assert_eq!(decode2(&bytes), resp2::types::OwnedFrame::SimpleString(shown.into_bytes()));
         }
+    }
+
+    #[test]
+    fn a_plain_status_is_written_as_it_is() {
+        assert_eq!(written(|out| plain_status(out, b"OK")), b"+OK\r\n");
     }
 }

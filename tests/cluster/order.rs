@@ -66,3 +66,12 @@ fn a_node_of_rc1_serves_urgent_jobs_by_their_age() {
     net.run_until(Millis(60_000), |net| waiting(net, 1..2) == 2).expect("it takes over");
     takes_them_in_order(&mut net, 1, &jobs);
 }
+
+#[test]
+fn the_engine_shows_the_next_jobs_in_delivery_order() {
+    let mut net = Net::of(1);
+    let added = [0, 1, 0].map(|priority| net.add_job(0, &format!("ADDJOB q x 0 PRIORITY {priority}")));
+    let next: Vec<String> =
+        net.nodes[0].engine.next_jobs(b"q", 2).iter().map(|job| job.id.to_string()).collect();
+    assert_eq!(next, [added[1].as_str(), &added[0]]);
+}
