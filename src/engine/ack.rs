@@ -274,6 +274,9 @@ impl Engine {
                 return self.tell(sender, id, Notice::GotAck { known: true }, out);
             }
         }
+        if !done && self.keep_until_replaced(index) {
+            return;
+        }
         if nodes_known > 0 && self.jobs[index].is_dummy() {
             // The sender knows the job, and the holders: it collects, and nothing need be remembered here.
             self.recently_removed.insert(id, self.now);

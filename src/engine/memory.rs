@@ -88,7 +88,8 @@ impl Engine {
     pub fn memory_use(&self) -> MemoryUse {
         MemoryUse {
             jobs: (self.memory.jobs + self.jobs.extras_bytes() + self.traces.bytes()) as u64
-                + (self.recently_removed.bytes() + self.cancelled.bytes()) as u64,
+                + (self.recently_removed.bytes() + self.cancelled.bytes() + self.refused_copies.bytes())
+                    as u64,
             queues: self.queues.bytes() as u64,
             waiters: (self.memory.waiters + self.end_waits.bytes() + self.searches.bytes()) as u64,
             shell: self.memory.shell,

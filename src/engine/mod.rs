@@ -61,6 +61,7 @@ mod queue_table;
 mod recently_removed;
 mod recovery;
 mod replay;
+mod replica;
 mod replication;
 mod reply;
 mod request;
@@ -161,6 +162,8 @@ pub struct Engine {
     recently_removed: RecentlyRemoved,
     /// Jobs that an operator has ended while workers may have had them.
     cancelled: RecentlyRemoved,
+    /// Jobs of which this node has recently refused a copy.
+    refused_copies: RecentlyRemoved,
     /// Where the pass goes on that looks for purged jobs, if there is one.
     purge_cursor: Option<u64>,
     /// What clients ask about all nodes.
@@ -234,6 +237,7 @@ impl Engine {
             asking: BTreeSet::new(),
             meeting_points: MeetingPoints::default(),
             recently_removed: RecentlyRemoved::new(table_seed),
+            refused_copies: RecentlyRemoved::new(table_seed),
             cancelled: RecentlyRemoved::for_workers(table_seed),
             purge_cursor: None,
             questions: global::Questions::default(),
@@ -429,6 +433,7 @@ impl Engine {
         self.meeting_points.forget_queues();
         self.recently_removed.clear();
         self.cancelled.clear();
+        self.refused_copies.clear();
         self.traces.clear();
         self.grouping.clear();
         self.purge_cursor = None;

@@ -17,10 +17,10 @@ use super::life::{Draft, Due, Then};
 use super::persist::Change;
 use super::reply::{Refusal, Reply};
 use super::request::{JobState, MoveJobs};
-use super::successor::{HAND_OVER, Successor};
+use super::successor::{HAND_OVER, Successor, successor_of};
 use crate::bus::{Counts, MAX_JOBS, Message};
 use crate::types::extras::{DEAD_LETTER, LAST_ERROR, Pairs};
-use crate::types::{Derivation, EndReason, Extras, Millis, NodeSet, UnixMillis};
+use crate::types::{Derivation, EndReason, Extras, JobId, Millis, NodeSet, UnixMillis};
 
 use matches::Matches;
 pub(super) use matches::Shipment;
@@ -29,7 +29,7 @@ pub(super) use matches::Shipment;
 const TURN: Millis = Millis(10);
 const BATCH: u64 = 100;
 /// How many moved jobs may wait for their copies before the next ones follow.
-const MOST_ON_THEIR_WAY: u64 = 1000;
+const MOST_ON_THEIR_WAY: usize = 1000;
 /// How often other nodes are asked for their jobs.
 const ASK_EVERY: Millis = Millis(50);
 /// After how long without any the work is done. A node that has just got jobs from others gives none away for five seconds.
@@ -51,6 +51,8 @@ pub(super) struct Task {
     /// Jobs per second; 0 is as fast as it goes.
     rate: u64,
     moved: u64,
+    /// Successors that are counted in `moved` and may still wait for their copies.
+    replicating: Vec<JobId>,
     is_running: bool,
     next_at: UnixMillis,
     last_job_at: UnixMillis,
@@ -79,6 +81,7 @@ impl Engine {
                     left: *count,
                     rate: *rate,
                     moved: 0,
+                    replicating: Vec::new(),
                     is_running: true,
                     next_at: self.now,
                     last_job_at: self.now,
@@ -98,9 +101,14 @@ impl Engine {
 
     fn state_of_move(&self, at: usize) -> Reply {
         let task = &self.moves[at];
-        let state = if task.is_running { "running" } else { "ended" };
-        let rows = [("state", state.to_owned()), ("moved", task.moved.to_string())];
+        let replicating = task.replicating.iter().filter(|id| self.is_replicating(id)).count() as u64;
+        let state = if task.is_running || replicating > 0 { "running" } else { "ended" };
+        let rows = [("state", state.to_owned()), ("moved", (task.moved - replicating).to_string())];
         Reply::Words(rows.into_iter().map(|(name, value)| vec![name.into(), value.into()]).collect())
+    }
+
+    fn is_replicating(&self, id: &JobId) -> bool {
+        self.jobs.find(id).is_some_and(|job| self.jobs[job].state == JobState::WaitReplication)
     }
 
     /// When jobs are moved next.
@@ -126,14 +134,18 @@ impl Engine {
             rate => (rate / 100, TURN),
         };
         task.next_at = self.now + pause;
+        task.replicating.retain(|id| self.is_replicating(id));
         for _ in 0..batch.min(task.left) {
-            if self.in_state[JobState::WaitReplication as usize] >= MOST_ON_THEIR_WAY {
+            if task.replicating.len() >= MOST_ON_THEIR_WAY {
+                task.last_job_at = self.now;
                 return;
             }
             let Some(job) = self.next_to_move(task) else {
                 return self.ask_for_more_to_move(task, out);
             };
+            let successor = successor_of(&self.jobs[job].id, Derivation::Move);
             self.move_job(job, task.to.as_deref(), out);
+            task.replicating.extend(self.is_replicating(&successor).then_some(successor));
             task.last_job_at = self.now;
             task.moved += 1;
             task.left -= 1;

@@ -8,16 +8,17 @@ use rand::Rng as _;
 
 use super::Engine;
 use super::effect::{Effects, Outgoing};
-use super::job::{JobFlags, JobIndex, QueueId};
+use super::job::{JobFlags, JobIndex};
 use super::life::{Due, Then};
-use super::memory::MemoryLevel;
 use super::pending::Waiting;
 use super::persist::{Change, Hold};
 use super::reply::Refusal;
 use super::request::{JobState, Replication};
 use crate::bus::{Features, Notice};
-use crate::types::extras::DEAD_LETTER;
-use crate::types::{EndReason, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
+
+/// RC1 checks timeouts on a tick of this length, so its clients got away with shorter ones.
+const SHORTEST_TIMEOUT: Millis = Millis(100);
 
 /// How long after the last try more nodes are asked, or the silent ones again.
 const NEXT_TRY: Millis = Millis(50);
@@ -79,11 +80,14 @@ impl Engine {
 
     /// What is known of a job that waits so long for its copies.
     pub(super) fn waiting(&self, then: Then, timeout: Millis, fewest: u16) -> Waiting {
-        let deadline = if timeout == Millis(0) { UnixMillis::NEVER } else { self.now + timeout };
-        // A holder that can be reached gives up the job for its dead letter, so the letter must not do without that copy.
-        let is_letter = matches!(then, Then::End(_, EndReason::Dead));
-        let settles_at = if is_letter { UnixMillis::NEVER } else { self.now + SETTLING };
-        Waiting { then, deadline, fewest: u32::from(fewest), settles_at }
+        // A reachable holder gives up the source for its successor, so the successor must not do without that copy.
+        let settles_at = if matches!(then, Then::End(..)) { UnixMillis::NEVER } else { self.now + SETTLING };
+        Waiting { then, deadline: self.replication_deadline(timeout), fewest: u32::from(fewest), settles_at }
+    }
+
+    /// When a producer with this timeout gets NOREPL; never for 0.
+    pub(super) fn replication_deadline(&self, timeout: Millis) -> UnixMillis {
+        if timeout == Millis(0) { UnixMillis::NEVER } else { self.now + timeout.max(SHORTEST_TIMEOUT) }
     }
 
     /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
@@ -135,7 +139,7 @@ impl Engine {
             return false;
         }
         let waiting = self.pending.of(index);
-        // A node that keeps no copy of a dead letter cannot make up for it later, so it waits for nodes that restart.
+        // A node that keeps no copy of a successor cannot make up for it later, so it waits for nodes that restart.
         let is_last_chance = waiting.settles_at.is_never() && !job.holders.contains(NodeIndex::MYSELF);
         let silent = if is_last_chance { self.nodes.reachable().without(job.confirmed) } else { silent };
         copies >= waiting.fewest && (silent.is_empty() || waiting.settles_at <= self.now)
@@ -452,66 +456,6 @@ impl Engine {
         true
     }
 
-    /// REPLJOB and SYNCJOB: another node wants a copy to be kept here.
-    pub(super) fn repl_job(
-        &mut self,
-        sender: NodeIndex,
-        image: JobImage<'_>,
-        confirm: Confirm,
-        out: &mut Effects,
-    ) {
-        // Silence makes the other node ask somebody else.
-        let name = self.queues.find(&image.queue);
-        if !self.takes_copies(&image, name) || (confirm == Confirm::OnDisk && !self.has_file()) {
-            return;
-        }
-        let (id, is_offer) = (image.id, self.can_offer(sender, image.flags));
-        if self.is_image_purged(&image, name) {
-            return self.refuse_purged(sender, id, out);
-        }
-        match self.jobs.find(&id) {
-            Some(index) => self.learn_holders(index, &image.nodes, out),
-            None if self.recently_removed.contains(&id, self.now) => {
-                return self.answer_for_the_gone(sender, id, out);
-            }
-            None => {
-                let index = self.keep_copy(image, name);
-                self.recall_takers(index);
-                if !id.is_from(&self.nodes.id(sender)) {
-                    // The creator tells all holders whom it chose; one that makes copies later may not reach all.
-                    let others = self.jobs[index].holders.without(NodeSet::only(sender));
-                    self.make_myself_known(index, others, out);
-                } else if is_offer {
-                    self.copy_is_offer(sender, index, out);
-                }
-            }
-        }
-        // A copy that was here before may not be safe yet.
-        self.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
-        if confirm != Confirm::No {
-            self.tell(sender, id, Notice::GotJob, out);
-        }
-        if let Some(index) = self.jobs.find(&id)
-            && self.jobs[index].state == JobState::Acked
-        {
-            self.tell_of_ack(sender, index, out);
-        }
-    }
-
-    /// Whether copies of such jobs are kept here.
-    #[inline]
-    pub(super) fn takes_copies(&self, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
-        // A dead letter takes the place of its job, and so needs no more memory.
-        let level = self.memory_level();
-        let has_room = level < MemoryLevel::High
-            || (level == MemoryLevel::High && image.extras.get(DEAD_LETTER).is_some());
-        !self.disk_fails
-            && has_room
-            && !self.nodes.is_leaving()
-            && image.expires_at > self.now
-            && !self.policy_by_name(name, &image.queue).pause.input
-    }
-
     /// A node that was taken for a holder is none. This one, which has the job in its queue or with a worker, makes up
     /// for the copy. An at-most-once job has none.
     pub(super) fn is_no_holder(&mut self, node: NodeIndex, index: JobIndex, out: &mut Effects) {
@@ -533,31 +477,6 @@ impl Engine {
         if missing > 0 && !job.is_at_most_once() && job.expires_at.since(self.now) > WORTH_COPYING {
             self.copy_to_more(index, missing, out);
         }
-    }
-
-    fn keep_copy(&mut self, image: JobImage<'_>, name: Option<QueueId>) -> JobIndex {
-        let others = self.rows_of(&image.nodes);
-        self.keep_copy_of(image, name, others)
-    }
-
-    /// Keeps a copy of a job that its creator has sent, and that these other nodes hold.
-    pub(super) fn keep_copy_of(
-        &mut self,
-        image: JobImage<'_>,
-        name: Option<QueueId>,
-        others: NodeSet,
-    ) -> JobIndex {
-        let delay = image.delay.millis();
-        let index = self.take_copy_of(image, name, others);
-        let job = &mut self.jobs[index];
-        job.flags.insert(JobFlags::ANNOUNCED);
-        if job.is_at_most_once() {
-            job.flags.insert(JobFlags::PARKED);
-            self.wake_in_time(index);
-        } else {
-            self.set_due(index, Due::Copied(delay));
-        }
-        index
     }
 
     /// The rows of these nodes; those for whom there is none are left out.

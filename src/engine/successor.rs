@@ -98,6 +98,27 @@ impl Engine {
         unserved
     }
 
+    /// Another node says that the job is over. If this node has refused its successor, it keeps the job without delivering
+    /// it, and returns true. The sender gets no confirmation, so it offers the successor again.
+    #[cold]
+    pub(super) fn keep_until_replaced(&mut self, index: JobIndex) -> bool {
+        let job = &self.jobs[index];
+        let was_refused = |why| {
+            let next = successor_of(&job.id, why);
+            self.refused_copies.contains(&next, self.now) && !self.remembers(&next)
+        };
+        let keeps = matches!(job.state, JobState::Active | JobState::Queued)
+            && !job.is_at_most_once()
+            && !self.nodes.is_leaving()
+            && [Derivation::DeadLetter, Derivation::Move].into_iter().any(was_refused);
+        if keeps {
+            self.take_out_of_queue(index);
+            self.set_due(index, Due::HeldElsewhere(HAND_OVER));
+            self.mark_changed(index, Change::Standing);
+        }
+        keeps
+    }
+
     /// After a start: the file does not tell which holders have confirmed the successor of this job, which is over. So the first
     /// word about the job's end counts as a repeated one.
     pub(super) fn doubt_successor(&mut self, index: JobIndex) {

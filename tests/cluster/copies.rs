@@ -256,3 +256,23 @@ fn nodes_that_leave_one_after_the_other_and_come_back_lose_no_job() {
         net.run(Millis(2_000));
     }
 }
+
+/// RC1 checks timeouts every 100 ms, and some of its clients send seconds instead of milliseconds.
+#[test]
+fn replication_gets_one_rc1_tick_however_short_the_timeout() {
+    for command in [
+        "ADDJOB q x 1 REPLICATE 3",
+        "ADDJOB q x 1 REPLICATE 3 DEDUP k",
+        "ADDJOB q x 1 REPLICATE 3 GROUP g",
+        "ADDJOBS q 1 REPLICATE 3 BODIES x y",
+    ] {
+        let mut net = Net::cluster(3);
+        let answer = net.say(0, command);
+        assert!(answer.contains("D-"), "{command}: {answer}");
+        net.freeze(2);
+        let producer = net.tell(0, &command.replace(" q ", " other "));
+        assert_eq!(net.await_answer(0, producer, Millis(99)), None, "{command}");
+        let answer = net.await_answer(0, producer, Millis(5000)).expect("an answer");
+        assert!(answer.starts_with("-NOREPL"), "{command}: {answer}");
+    }
+}

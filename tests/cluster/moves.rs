@@ -74,3 +74,83 @@ fn a_move_gets_the_jobs_of_a_paused_queue_from_other_nodes() {
     net.run(Millis(5000));
     assert_eq!(waiting(&mut net, 0..3, &["other"]).len(), 3);
 }
+
+const JOBS: usize = 20;
+
+fn cluster_with_jobs() -> Net {
+    let mut net = Net::cluster(3);
+    (0..JOBS).for_each(|_| drop(net.add_job(0, "ADDJOB src x 3000 REPLICATE 3 RETRY 5")));
+    net
+}
+
+/// Makes nodes 1 and 2 refuse replicas for `dst`, or accept them again.
+const REFUSALS: [fn(&mut Net, bool); 3] = [
+    |net, on| drop(net.say(0, if on { "PAUSE dst in bcast" } else { "PAUSE dst none bcast" })),
+    |net, on| (1..3).for_each(|at| drop(net.say(at, if on { "PAUSE dst in" } else { "PAUSE dst none" }))),
+    |net, on| (1..3).for_each(|at| net.set_short_of_memory(at, on)),
+];
+
+/// How many jobs node 2 offers after the loss of both other nodes.
+fn survivors(net: &mut Net, queues: &[&str]) -> usize {
+    net.kill(0);
+    net.kill(1);
+    net.run(Millis(400_000));
+    waiting(net, 2..3, queues).len()
+}
+
+#[test]
+fn the_source_keeps_its_replicas_while_nodes_refuse_the_moved_job() {
+    for refuse in REFUSALS {
+        let mut net = cluster_with_jobs();
+        refuse(&mut net, true);
+        net.say(0, "MOVE src dst");
+        net.run(Millis(70_000));
+        let state = net.say(0, "MOVE src STATE");
+        assert_eq!(survivors(&mut net, &["src"]), JOBS);
+        assert!(state.contains("running") && state.ends_with(" 0"), "{state}");
+    }
+}
+
+#[test]
+fn a_refused_move_finishes_once_the_nodes_accept_it() {
+    for refuse in REFUSALS {
+        let mut net = cluster_with_jobs();
+        refuse(&mut net, true);
+        net.say(0, "MOVE src dst");
+        net.run(Millis(70_000));
+        refuse(&mut net, false);
+        net.run(Millis(15_000));
+        let state = net.say(0, "MOVE src STATE");
+        assert!(state.contains("ended") && state.ends_with(" 20"), "{state}");
+        assert_eq!(net.jobs(), 3 * JOBS);
+        assert_eq!(survivors(&mut net, &["dst"]), JOBS);
+    }
+}
+
+#[test]
+fn a_holder_that_was_away_keeps_the_source_until_it_accepts_the_replacement() {
+    for (dead_letters, accepts) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut net = cluster_with_jobs();
+        net.say(0, "QCONF SET src dead-queue dst");
+        net.say(2, "PAUSE dst in");
+        net.freeze(2);
+        net.run(Millis(40_000));
+        if dead_letters {
+            while let Some(job) = net.take(0, "src") {
+                net.say(0, &format!("NACK {job} DEAD"));
+            }
+        } else {
+            net.say(0, "MOVE src dst");
+        }
+        net.run(Millis(10_000));
+        net.thaw(2);
+        net.run(Millis(100_000));
+        assert_eq!(waiting(&mut net, 0..3, &["src", "dst"]).len(), JOBS, "each job is offered once");
+        if accepts {
+            net.say(2, "PAUSE dst none");
+            net.run(Millis(40_000));
+            assert_eq!(net.jobs(), 3 * JOBS);
+        }
+        assert_eq!(survivors(&mut net, &[if accepts { "dst" } else { "src" }]), JOBS);
+    }
+}

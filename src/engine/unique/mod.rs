@@ -211,7 +211,7 @@ impl Engine {
         if let Some(window) = unique.window {
             job.extras.set(WINDOW, &window.0.to_le_bytes());
         }
-        let deadline = if job.timeout == Millis(0) { UnixMillis::NEVER } else { self.now + job.timeout };
+        let deadline = self.replication_deadline(job.timeout);
         let name = unique.key.clone();
         let body = BodyArg::Kept(job.body.into_body());
         let job = AddJob {
