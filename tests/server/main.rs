@@ -37,6 +37,7 @@ mod guard;
 mod hardened;
 mod harm;
 mod http;
+mod http_arguments;
 mod lifetime;
 mod logs;
 mod notify;

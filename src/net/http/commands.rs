@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::access::{self, WRONG_PASSWORD};
@@ -21,6 +22,7 @@ use super::channel::Channel;
 use super::request::{Method, Request};
 use super::response::Response;
 use super::{Settings, Shared};
+use crate::acl::Form;
 use crate::command;
 use crate::engine::{self, ClientId, Input};
 use crate::net::stream::Stream;
@@ -97,6 +99,10 @@ pub(super) fn answer(
         Ok(commands) => commands,
         Err(why) => return Some(refuse(400, why)),
     };
+    if !commands.iter().all(|words| may_carry(request.method, words)) {
+        let refusal = refuse(405, "ERR send this command by GET or POST");
+        return Some(Answer { response: refusal.response.with("Allow", "GET, POST"), ..refusal });
+    }
     let replies = match run(&commands, client.0, shared, line, &caller) {
         Ok(replies) => replies,
         Err(NotRun::Refused(response)) => return Some(response),
@@ -116,6 +122,15 @@ pub(super) fn answer(
         replies => Response::json(&replies.iter().map(told).collect()),
     };
     Some(Answer { response, jobs })
+}
+
+/// Proxies and link checkers send HEAD and OPTIONS on their own, so these must change nothing.
+fn may_carry(method: Method, words: &Command) -> bool {
+    match method {
+        Method::Get | Method::Post | Method::Update => true,
+        Method::Head | Method::Other => command::lookup(&words[0])
+            .is_some_and(|spec| Form::of_request(spec, words.iter().map(Vec::as_slice)).is_in("read")),
+    }
 }
 
 /// The answer did not arrive: the jobs in it go back to their queues. The server does that, since workers may not run ENQUEUE.
@@ -142,11 +157,19 @@ fn commands(request: &Request) -> Result<(Vec<Command>, bool), &'static str> {
                         for /pipeline a list of such lists";
     let is_list = request.path == "/pipeline";
     let commands: Vec<Command> = if is_list || request.path == "/" {
-        let body: Value = serde_json::from_slice(&request.body).map_err(|_| FORM)?;
-        let lists = if is_list { body.as_array().cloned().unwrap_or_default() } else { vec![body] };
-        lists.iter().map(words).collect::<Option<_>>().ok_or(FORM)?
+        if request.query_words().next().is_some() {
+            return Err("ERR a command in the body takes no query; put all arguments into the list");
+        }
+        let lists: Result<Vec<Vec<&RawValue>>, _> = match is_list {
+            true => serde_json::from_slice(&request.body),
+            false => serde_json::from_slice(&request.body).map(|list| vec![list]),
+        };
+        let words = |list: Vec<&RawValue>| list.into_iter().map(word).collect::<Option<Command>>();
+        lists.map_err(|_| FORM)?.into_iter().map(words).collect::<Option<_>>().ok_or(FORM)?
     } else {
-        vec![request.path.split('/').skip(1).map(|word| percent_decode_str(word).collect()).collect()]
+        let path = request.path.split('/').skip(1).map(|word| percent_decode_str(word).collect());
+        let body = (!request.body.is_empty()).then(|| request.body.clone());
+        vec![path.chain(body).chain(request.query_words()).collect()]
     };
     if commands.is_empty() || commands.iter().any(Vec::is_empty) {
         return Err(FORM);
@@ -170,14 +193,13 @@ fn commands(request: &Request) -> Result<(Vec<Command>, bool), &'static str> {
     Ok((commands, is_list))
 }
 
-/// A list of strings, numbers and truth values as the words of a command.
-fn words(list: &Value) -> Option<Command> {
-    let word = |value: &Value| match value {
-        Value::String(text) => Some(text.as_bytes().to_vec()),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string().into_bytes()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
-    };
-    list.as_array()?.iter().map(word).collect()
+/// A string, number or truth value as an argument. A number keeps its digits, however many there are.
+fn word(value: &RawValue) -> Option<Vec<u8>> {
+    match value.get().as_bytes() {
+        [b'"', ..] => serde_json::from_str::<String>(value.get()).ok().map(String::into_bytes),
+        b"null" | [b'[' | b'{', ..] => None,
+        literal => Some(literal.to_vec()),
+    }
 }
 
 /// Runs one command for the web page, with the rights of its user.

@@ -210,7 +210,7 @@ pub(super) fn plots(points: &[Point], period: Duration) -> Value {
 
 /// The command by which a queue is paused or opened on all nodes.
 pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let wish: Value = serde_json::from_slice(body).ok()?;
+    let wish = object(body, &["queue", "state"])?;
     let state = wish.get("state")?.as_str()?;
     let is_known = ["none", "in", "out", "all"].contains(&state);
     is_known.then_some(vec![b"PAUSE".to_vec(), name(wish.get("queue")?)?, state.into(), b"BCAST".to_vec()])
@@ -218,7 +218,7 @@ pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 /// The command that does something to all jobs that are looked for.
 pub(super) fn order(body: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let wish: Value = serde_json::from_slice(body).ok()?;
+    let wish = object(body, &["order", "queue", "state", "find"])?;
     let command = match wish.get("order")?.as_str()? {
         "queue" => "ENQUEUE",
         "end" => "CANCEL",
@@ -227,9 +227,17 @@ pub(super) fn order(body: &[u8]) -> Option<Vec<Vec<u8>>> {
     let queue = wish.get("queue").filter(|queue| !queue.is_null()).map_or(Some(b"*".to_vec()), name)?;
     let mut words = vec![command.into(), b"IN".to_vec(), queue, b"STATE".to_vec()];
     words.push(wish.get("state")?.as_str()?.into());
-    let text = wish.get("find").and_then(Value::as_str).filter(|text| !text.is_empty());
-    text.into_iter().for_each(|text| words.extend([b"FIND".to_vec(), text.into()]));
+    let text = wish.get("find").filter(|text| !text.is_null()).map_or(Some(""), Value::as_str)?;
+    if !text.is_empty() {
+        words.extend([b"FIND".to_vec(), text.into()]);
+    }
     Some(words)
+}
+
+/// An object that has no other keys than these: without a misspelt key, an action could apply to more jobs.
+pub(super) fn object(body: &[u8], keys: &[&str]) -> Option<Value> {
+    let value: Value = serde_json::from_slice(body).ok()?;
+    value.as_object()?.keys().all(|key| keys.contains(&key.as_str())).then_some(value)
 }
 
 /// The bytes of a name that the page sends back.

@@ -34,6 +34,8 @@ pub(super) enum Method {
     Get,
     Head,
     Post,
+    /// PUT, PATCH or DELETE.
+    Update,
     Other,
 }
 
@@ -115,6 +117,7 @@ fn parse(bytes: &[u8]) -> Result<Option<(Request, usize, usize)>, Response> {
         "GET" => Method::Get,
         "HEAD" => Method::Head,
         "POST" => Method::Post,
+        "PUT" | "PATCH" | "DELETE" => Method::Update,
         _ => Method::Other,
     };
     let target = parsed.path.unwrap_or_default();
@@ -173,6 +176,15 @@ impl Request {
             let (key, value) = pair.split_once('=')?;
             (key == name).then(|| percent_decode_str(value).collect())
         })
+    }
+
+    /// The names and values of the query in their order, decoded as a form is. A name without `=` has no value.
+    pub(super) fn query_words(&self) -> impl Iterator<Item = Vec<u8>> {
+        // Upstash's clients may send their password as `_token`, which must not end up in a job or a log.
+        let pairs = self.query.split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("_token="));
+        pairs
+            .flat_map(|pair| pair.splitn(2, '='))
+            .map(|word| percent_decode_str(&word.replace('+', " ")).collect())
     }
 
     /// A parameter that is a number.

@@ -110,7 +110,7 @@ fn page(
             act(request, caller, shared, json::order, form)
         }
         "/api/schedules" => {
-            looks("cron").and_then(|()| caller.check_queue(None)).and_then(|()| schedules::list(shared))
+            looks("cron|list").and_then(|()| caller.check_queue(None)).and_then(|()| schedules::list(shared))
         }
         "/api/schedule" => only(Method::Post, request).and_then(|()| schedules::act(request, caller, shared)),
         _ => Err(not_found(request, settings)),
@@ -128,6 +128,9 @@ fn not_found(request: &Request, settings: &Settings) -> Response {
 
 fn only(method: Method, request: &Request) -> Result<(), Response> {
     let fits = request.method == method || (method == Method::Get && request.method == Method::Head);
+    if fits && method == Method::Post && request.query_words().next().is_some() {
+        return Err(Response::text(400, "an action takes no query; put all arguments into the body\n"));
+    }
     if fits {
         return Ok(());
     }

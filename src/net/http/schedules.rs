@@ -48,7 +48,7 @@ fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
 /// CRON RUN, PAUSE or RESUME.
 pub(super) fn act(request: &Request, caller: &Caller, shared: &Shared) -> Result<Response, Response> {
     access::check_own_page(request)?;
-    let wish: Option<Value> = serde_json::from_slice(&request.body).ok();
+    let wish = shown::object(&request.body, &["name", "action"]);
     let name = wish.as_ref().and_then(|wish| shown::name(wish.get("name")?));
     let action = wish.as_ref().and_then(|wish| wish.get("action")?.as_str());
     let (Some(name), Some(action @ ("run" | "pause" | "resume"))) = (name, action) else {
