@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
 use super::bodies::Lengths;
 use super::latency::STAMP_LEN;
 use super::peer::Peer;
-use crate::client::url::ServerUrl;
+use crate::client::url::{ServerUrl, UrlParser};
 
 const AFTER_HELP: &str = "\
 An operation is one ping, add, get or acknowledgement; a cycle of one job is three. The processor time is that of \
@@ -127,7 +127,7 @@ pub(super) struct Options {
     pub(super) port: u16,
 
     /// Server as disque://[user:password@]host[:port]; disques:// encrypts
-    #[arg(long, short, global = true, value_name = "URL", conflicts_with_all = ["host", "port"])]
+    #[arg(long, short, global = true, value_name = "URL", value_parser = UrlParser, conflicts_with_all = ["host", "port"])]
     pub(super) url: Option<ServerUrl>,
 
     /// Encrypt, and believe servers that the authorities in this file vouch for [default: those of the system]

@@ -15,7 +15,7 @@ use super::format::{Colour, Format};
 use super::live::{Manner, Mode};
 use crate::client::connection::{Address, DEFAULT_PORT};
 use crate::client::session::{Credentials, Protocol, Target, Trust};
-use crate::client::url::ServerUrl;
+use crate::client::url::{ServerUrl, UrlParser};
 
 /// How long `--pipe` waits for the last replies, unless said otherwise.
 const PIPE_PATIENCE: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ pub(super) struct Options {
     socket: Option<PathBuf>,
 
     /// Server as disque://[user:password@]host[:port]; disques:// encrypts
-    #[arg(short, long, value_name = "URL", conflicts_with_all = ["host", "port", "socket"])]
+    #[arg(short, long, value_name = "URL", value_parser = UrlParser, conflicts_with_all = ["host", "port", "socket"])]
     url: Option<ServerUrl>,
 
     /// Password; see DISQUE_PASSWORD below

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::connection::Address;
 use super::error::Error;
 use super::session::{Credentials, Protocol, Target, Trust};
-use super::url::ServerUrl;
+use super::url::{ServerUrl, without_secrets};
 
 /// Addresses, password and time-outs of a client.
 ///
@@ -31,11 +31,15 @@ impl Config {
     pub fn new(addresses: &str) -> Result<Config, Error> {
         let mut seeds = Vec::new();
         let (mut credentials, mut is_encrypted) = (None, false);
-        for part in addresses.split(',').map(str::trim) {
+        let parts: Vec<&str> = addresses.split(',').map(str::trim).collect();
+        for (at, part) in parts.iter().enumerate() {
             let url = if part.contains("://") { part.to_string() } else { format!("disque://{part}") };
             let url: ServerUrl = url.parse().map_err(|fault: super::url::UrlError| Error::BadAddress {
-                // What stands before the @ is not for logs.
-                address: part.rsplit('@').next().unwrap_or_default().to_string(),
+                // All that stands before a later @ may be a password with a comma in it.
+                address: match parts[at + 1..].iter().any(|later| later.contains('@')) {
+                    true => format!("(entry {} of the list)", at + 1),
+                    false => without_secrets(part).to_owned(),
+                },
                 reason: fault.to_string(),
             })?;
             credentials = credentials.or(url.credentials);
@@ -126,7 +130,7 @@ mod tests {
     fn a_bad_address_is_named_without_its_password() {
         let error = Config::new("a:1,disque://u:secret@h:0").expect_err("port 0");
         assert!(
-            error.to_string().starts_with("\"h:0\" is no address of a server: \"0\" is not a port"),
+            error.to_string().starts_with("\"h:0\" is no address of a server: the port must be"),
             "{error}"
         );
         assert!(Config::new("").is_err());

@@ -13,33 +13,31 @@ pub(crate) struct ServerUrl {
     pub(crate) is_encrypted: bool,
 }
 
-/// Why a URL was refused.
+/// Why a URL was refused. It quotes nothing: in a malformed URL, any part may belong to the password.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum UrlError {
-    Scheme(String),
+    Scheme,
     NoHost,
-    Port(String),
+    Port,
     /// There are no numbered databases, hence no path.
-    Path(String),
+    Path,
     /// A user without password, or a password without the colon before it: one cannot tell.
     NoColon,
-    Escape(String),
+    Escape,
 }
 
 impl fmt::Display for UrlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            UrlError::Scheme(scheme) => {
-                write!(f, "a server URL begins with disque:// or redis://, not \"{scheme}\"")
+        f.write_str(match self {
+            UrlError::Scheme => "a server URL begins with disque://, disques://, redis:// or rediss://",
+            UrlError::NoHost => "the URL names no host",
+            UrlError::Port => "the port must be a number from 1 to 65535",
+            UrlError::Path => {
+                "the URL must end after the host and port (percent-encode / ? # and , in a password)"
             }
-            UrlError::NoHost => f.write_str("the URL names no host"),
-            UrlError::Port(port) => write!(f, "\"{port}\" is not a port, which is a number from 1 to 65535"),
-            UrlError::Path(path) => {
-                write!(f, "the URL must end after the host and port, not with \"{path}\"")
-            }
-            UrlError::NoColon => f.write_str("what stands before the @ must be user:password or :password"),
-            UrlError::Escape(part) => write!(f, "\"{part}\" has a % without two hexadecimal digits after it"),
-        }
+            UrlError::NoColon => "what stands before the @ must be user:password or :password",
+            UrlError::Escape => "the user or password has a % without two hexadecimal digits after it",
+        })
     }
 }
 
@@ -49,15 +47,15 @@ impl std::str::FromStr for ServerUrl {
     type Err = UrlError;
 
     fn from_str(url: &str) -> Result<Self, UrlError> {
-        let (scheme, rest) = url.split_once("://").ok_or_else(|| UrlError::Scheme(url.to_string()))?;
+        let (scheme, rest) = url.split_once("://").ok_or(UrlError::Scheme)?;
         let is_one_of = |known: [&str; 2]| known.iter().any(|known| scheme.eq_ignore_ascii_case(known));
         let is_encrypted = is_one_of(["disques", "rediss"]);
         if !is_encrypted && !is_one_of(["disque", "redis"]) {
-            return Err(UrlError::Scheme(scheme.to_string()));
+            return Err(UrlError::Scheme);
         }
         let (authority, path) = rest.find(['/', '?', '#']).map_or((rest, ""), |end| rest.split_at(end));
         if !matches!(path, "" | "/") {
-            return Err(UrlError::Path(path.to_string()));
+            return Err(UrlError::Path);
         }
         // The last @: passwords copied without escaping often contain one.
         let (credentials, host_port) = match authority.rsplit_once('@') {
@@ -66,6 +64,37 @@ impl std::str::FromStr for ServerUrl {
         };
         let (host, port) = parse_host_port(host_port)?;
         Ok(ServerUrl { address: Address::Tcp { host, port }, credentials, is_encrypted })
+    }
+}
+
+/// The part of an address that an error may show: neither credentials nor a query.
+pub(crate) fn without_secrets(address: &str) -> &str {
+    let host_at = address.rfind('@').map_or(0, |at| at + 1);
+    address.get(host_at..address.find('?').unwrap_or(address.len())).unwrap_or_default()
+}
+
+/// Reads `--url`. The parsers that come with clap repeat a wrong value in their errors.
+#[cfg(feature = "tools")]
+#[derive(Clone)]
+pub(crate) struct UrlParser;
+
+#[cfg(feature = "tools")]
+impl clap::builder::TypedValueParser for UrlParser {
+    type Value = ServerUrl;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &std::ffi::OsStr,
+    ) -> Result<ServerUrl, clap::Error> {
+        use clap::error::ErrorKind;
+        let text =
+            value.to_str().ok_or_else(|| clap::Error::new(ErrorKind::InvalidUtf8).with_cmd(command))?;
+        text.parse().map_err(|why| {
+            clap::Error::raw(ErrorKind::ValueValidation, format!("invalid value for '--url': {why}\n"))
+                .with_cmd(command)
+        })
     }
 }
 
@@ -91,7 +120,7 @@ fn parse_host_port(host_port: &str) -> Result<(String, u16), UrlError> {
         "" => DEFAULT_PORT,
         digits => match digits.parse() {
             Ok(port) if port > 0 => port,
-            _ => return Err(UrlError::Port(digits.to_string())),
+            _ => return Err(UrlError::Port),
         },
     };
     Ok((host.to_string(), port))
@@ -108,7 +137,7 @@ fn percent_decoded(part: &str) -> Result<Vec<u8>, UrlError> {
                 let byte = digits
                     .filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
                     .and_then(|digits| u8::from_str_radix(digits, 16).ok())
-                    .ok_or_else(|| UrlError::Escape(part.to_string()))?;
+                    .ok_or(UrlError::Escape)?;
                 decoded.push(byte);
                 &after[2..]
             }
@@ -167,15 +196,15 @@ mod tests {
     #[test]
     fn faults_are_named() {
         let fault = |url: &str| url.parse::<ServerUrl>().expect_err(url);
-        assert_eq!(fault("http://h"), UrlError::Scheme("http".into()));
-        assert_eq!(fault("h:7711"), UrlError::Scheme("h:7711".into()));
+        assert_eq!(fault("http://h"), UrlError::Scheme);
+        assert_eq!(fault("h:7711"), UrlError::Scheme);
         assert_eq!(fault("disque://"), UrlError::NoHost);
         assert_eq!(fault("disque://:7711"), UrlError::NoHost);
-        assert_eq!(fault("disque://h:0"), UrlError::Port("0".into()));
-        assert_eq!(fault("disque://h:65536"), UrlError::Port("65536".into()));
-        assert_eq!(fault("redis://h/0"), UrlError::Path("/0".into()));
+        assert_eq!(fault("disque://h:0"), UrlError::Port);
+        assert_eq!(fault("disque://h:65536"), UrlError::Port);
+        assert_eq!(fault("redis://h/0"), UrlError::Path);
         assert_eq!(fault("disque://secret@h"), UrlError::NoColon);
-        assert_eq!(fault("disque://u:%2@h"), UrlError::Escape("%2".into()));
-        assert_eq!(fault("disque://u:%+1@h"), UrlError::Escape("%+1".into()));
+        assert_eq!(fault("disque://u:%2@h"), UrlError::Escape);
+        assert_eq!(fault("disque://u:%+1@h"), UrlError::Escape);
     }
 }

@@ -137,6 +137,9 @@ impl Config {
             ValueError::Unavailable(remedy) => {
                 SetError::Unavailable { name: text(name), value: text(value), remedy }
             }
+            _ if matches!(parameter, Parameter::RequirePass | Parameter::ClusterSecret) => {
+                SetError::Invalid { name: text(name), value: "(not shown)".to_owned() }
+            }
             _ => SetError::Invalid { name: text(name), value: text(value) },
         })?;
         Ok(parameter)

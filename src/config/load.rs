@@ -24,6 +24,9 @@ const MAX_INCLUDED_FILES: usize = 1000;
 /// Most characters of a line that an error shows.
 const MAX_LINE_SHOWN: usize = 200;
 
+/// Parts of lines that may hold a secret: directives of Redis, ACL rules, URLs, and the hidden names of commands.
+const SECRET_HINTS: [&str; 8] = ["pass", "secret", "auth", "token", "user", "rename", ">", "@"];
+
 /// Below this `maxmemory` there is a warning.
 const LITTLE_MEMORY: u64 = 1 << 20;
 
@@ -67,8 +70,10 @@ pub struct RenamedCommand {
 impl RenamedCommand {
     /// The error to stop with if the command cannot be renamed.
     pub fn error(&self, problem: Problem) -> ConfigError {
-        let words = [b"rename-command".to_vec(), quote(&self.from), quote(&self.to)];
-        ConfigError::BadLine { place: self.place.clone(), text: shown(&words.join(&b' ')), problem }
+        // The new name works as a password.
+        let to = if self.to.is_empty() { "\"\"" } else { "(not shown)" };
+        let text = format!("rename-command {} {to}", cut(&quote(&self.from)));
+        ConfigError::BadLine { place: self.place.clone(), text, problem }
     }
 }
 
@@ -230,7 +235,8 @@ impl<'a, 'r> Loader<'a, 'r> {
         }
         let names = Parameter::ALL.iter().map(|parameter| parameter.name());
         let nearest = nearest(name, names.chain(retired::DIRECTIVES.iter().copied()));
-        Err(Problem::UnknownDirective { name: cut(name), nearest })
+        let shown_name = if first_word(name) == name { cut(name) } else { shown(name) };
+        Err(Problem::UnknownDirective { name: shown_name, nearest })
     }
 
     /// Checks what only the whole can tell.
@@ -251,15 +257,24 @@ impl<'a, 'r> Loader<'a, 'r> {
     }
 }
 
-/// A line as an error shows it: cut if it is long, and without a secret, even if its name is misspelt.
+/// A line as an error shows it: cut if it is long, and only its first word if the rest may hold a secret.
 fn shown(line: &[u8]) -> String {
     let secrets = [Parameter::RequirePass, Parameter::ClusterSecret].map(Parameter::name);
-    let mut words = line.split(|byte| byte.is_ascii_whitespace() || matches!(byte, b'"' | b'\'' | b'='));
-    let name = words.find(|word| !word.is_empty()).unwrap_or_default();
-    if nearest(name, secrets.into_iter()).is_some() {
-        return format!("{} (not shown)", String::from_utf8_lossy(name));
+    let (name, lower) = (first_word(line), String::from_utf8_lossy(line).to_lowercase());
+    // The name of a parameter such as `cluster-auth` says nothing about its value.
+    let is_known = Parameter::named(name).is_some() && line.starts_with(name);
+    let rest = if is_known { &lower[name.len()..] } else { &lower };
+    if nearest(name, secrets.into_iter()).is_some() || SECRET_HINTS.iter().any(|hint| rest.contains(hint)) {
+        return format!("{} (not shown)", cut(name));
     }
     cut(line)
+}
+
+/// Ends at any punctuation, since people also write `name=value` and `name:value`.
+fn first_word(line: &[u8]) -> &[u8] {
+    let mut words =
+        line.split(|byte| byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"-_".contains(byte));
+    words.find(|word| !word.is_empty()).unwrap_or_default()
 }
 
 fn cut(text: &[u8]) -> String {

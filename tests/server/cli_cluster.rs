@@ -302,7 +302,7 @@ fn wrong_words_exit_2_and_say_which_are_right() {
     for (words, expected) in [
         (&["create", "a:1"][..], "usage: disque --cluster create ADDRESS ADDRESS...\n"),
         (&["add", "a:1"], "usage: disque --cluster add NEW EXISTING\n"),
-        (&["check", "a:0"], "\"0\" is not a port, which is a number from 1 to 65535\n"),
+        (&["check", "a:0"], "a:0: the port must be a number from 1 to 65535\n"),
         (&["check", "a:1", "b:1"], "usage: disque --cluster check [ADDRESS]\n"),
         (&["check", "--csv"], "For more information, try '--help'.\n"),
     ] {

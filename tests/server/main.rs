@@ -38,6 +38,7 @@ mod hardened;
 mod harm;
 mod http;
 mod http_arguments;
+mod leaks;
 mod lifetime;
 mod logs;
 mod notify;

@@ -21,7 +21,7 @@ use clap::ValueEnum;
 use super::Exit;
 use crate::client::connection::Address;
 use crate::client::session::Target;
-use crate::client::url::ServerUrl;
+use crate::client::url::{ServerUrl, without_secrets};
 pub(super) use node::{Node, all as all_nodes, short};
 
 /// How long nodes may take to agree, unless said otherwise: a handshake that fails is repeated within 15 s.
@@ -180,7 +180,8 @@ impl Cluster {
 
 fn parse(text: &str) -> Result<Address, Fault> {
     let url = if text.contains("://") { text.to_string() } else { format!("disque://{text}") };
-    let url: ServerUrl = url.parse().map_err(|fault| Fault::Usage(format!("... {text}: {fault}")))?;
+    let url: ServerUrl =
+        url.parse().map_err(|fault| Fault::Usage(format!("... {}: {fault}", without_secrets(text))))?;
     match url.credentials {
         Some(_) => {
             Err(Fault::Usage("... the password goes to DISQUE_PASSWORD, it counts for all nodes".into()))

@@ -23,6 +23,7 @@ pub(super) fn is_secret(words: &[Vec<u8>]) -> bool {
     let command = lower.iter().find(|word| !word.iter().all(u8::is_ascii_digit)).map(Vec::as_slice);
     match command {
         Some(b"auth") => true,
+        Some(b"acl") => has(b"setuser") || has(b"dryrun"),
         Some(b"hello") => has(b"auth"),
         Some(b"config") => has(b"pass") || has(b"auth") || has(b"secret"),
         _ => false,
@@ -37,7 +38,9 @@ mod tests {
     #[test]
     fn passwords_are_not_remembered() {
         let secret = |line: &str| is_secret(&split_quoted(line.as_bytes()).expect("balanced"));
-        for line in ["auth x", "2 AUTH u p", "HELLO 3 Auth default x", "config set requirepass x"] {
+        for line in
+            ["acl setuser a >x", "auth x", "2 AUTH u p", "HELLO 3 Auth default x", "config set requirepass x"]
+        {
             assert!(secret(line), "{line}");
         }
         assert!(secret("CONFIG SET maxmemory 1 cluster-secret x"));
