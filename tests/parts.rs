@@ -10,3 +10,4 @@ mod budget;
 mod compat;
 mod engine_model;
 mod fuzz_corpus;
+mod support;

@@ -6,8 +6,10 @@ mod targets;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::budget::tries;
+use crate::support::{run_again, runs_again};
 use targets::{Chance, Target, mutate};
 
 /// Mutations of the corpus that each target is run on.
@@ -119,6 +121,52 @@ fn sealed_frames_stand_whatever_comes() {
 #[test]
 fn tls_records_stand_whatever_comes() {
     replay_and_mutate(&targets::TLS_RECORDS);
+}
+
+/// Also inserts every byte value at the start, middle and end of each input. Runs in a process of its own with 512 MiB
+/// of data, so that unbounded allocation fails one test and spares the machine.
+fn check_text_parser(target: &Target) {
+    if !runs_again() {
+        let mut launcher = Command::new("sh");
+        launcher.args(["-c", "ulimit -d 524288 && exec \"$@\"", "sh"]);
+        return run_again(launcher, std::thread::current().name().expect("a test's thread has its name"));
+    }
+    replay_and_mutate(target);
+    for (name, input) in corpus(target) {
+        for (head, tail) in [0, input.len() / 2, input.len()].map(|at| input.split_at(at)) {
+            (0..=u8::MAX).for_each(|byte| run(target, &[head, &[byte], tail].concat(), &name));
+        }
+    }
+}
+
+#[test]
+fn any_filter_is_parsed_or_refused() {
+    check_text_parser(&targets::FILTER);
+}
+
+#[test]
+fn any_policy_value_is_parsed_or_refused() {
+    check_text_parser(&targets::POLICY_VALUE);
+}
+
+#[test]
+fn any_duration_is_parsed_or_refused() {
+    check_text_parser(&targets::DURATION);
+}
+
+#[test]
+fn any_date_is_parsed_or_refused() {
+    check_text_parser(&targets::DATE);
+}
+
+#[test]
+fn any_schedule_is_parsed_or_refused() {
+    check_text_parser(&targets::SCHEDULE);
+}
+
+#[test]
+fn any_server_url_is_parsed_or_refused() {
+    check_text_parser(&targets::SERVER_URL);
 }
 
 #[test]

@@ -8,7 +8,9 @@ mod bus_frames;
 mod command_table;
 mod config_file;
 mod connection;
+mod definitions;
 mod engine;
+mod filter;
 mod job_image;
 mod ledger;
 mod meddling;
@@ -19,6 +21,8 @@ mod pieces;
 mod replies;
 mod request_reader;
 mod sealed_frames;
+mod server_url;
+mod time_text;
 mod tls_records;
 
 pub use mutate::{Chance, mutate};
@@ -67,8 +71,24 @@ pub const SEALED_FRAMES: Target = Target { name: "sealed_frames", run: sealed_fr
 /// Bytes as what somebody does to the records of an encrypted connection.
 pub const TLS_RECORDS: Target = Target { name: "tls_records", run: tls_records::run, words: Vec::new };
 
+/// Bytes as a WHERE filter.
+pub const FILTER: Target = Target { name: "filter", run: filter::run, words: filter::words };
+/// Bytes as the value of each policy field.
+pub const POLICY_VALUE: Target =
+    Target { name: "policy_value", run: definitions::run_policy, words: definitions::policy_words };
+/// Bytes as a duration.
+pub const DURATION: Target =
+    Target { name: "duration", run: time_text::run_duration, words: time_text::duration_words };
+/// Bytes as a date.
+pub const DATE: Target = Target { name: "date", run: time_text::run_date, words: time_text::date_words };
+/// Bytes as the arguments of CRON SET.
+pub const SCHEDULE: Target =
+    Target { name: "schedule", run: definitions::run_schedule, words: definitions::schedule_words };
+/// Bytes as server URLs.
+pub const SERVER_URL: Target = Target { name: "server_url", run: server_url::run, words: server_url::words };
+
 /// All targets.
-pub const ALL: [Target; 13] = [
+pub const ALL: [Target; 19] = [
     REQUEST_READER,
     COMMAND_TABLE,
     CONFIG_FILE,
@@ -82,4 +102,14 @@ pub const ALL: [Target; 13] = [
     ACL_RULES,
     SEALED_FRAMES,
     TLS_RECORDS,
+    FILTER,
+    POLICY_VALUE,
+    DURATION,
+    DATE,
+    SCHEDULE,
+    SERVER_URL,
 ];
+
+fn split_words(list: &str) -> Vec<Vec<u8>> {
+    list.split('|').map(Into::into).collect()
+}

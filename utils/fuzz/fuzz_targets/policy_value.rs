@@ -1,0 +1,4 @@
+//! See `targets/definitions.rs`.
+#![no_main]
+
+disque_fuzz::fuzz!(disque_fuzz::targets::POLICY_VALUE);
