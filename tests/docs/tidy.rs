@@ -74,8 +74,22 @@ fn code(path: &Path, text: &str) -> Vec<String> {
     if path.file_stem().is_some_and(|stem| stem.to_string_lossy().ends_with("tests")) {
         return Vec::new();
     }
-    let lines = text.lines().take_while(|line| *line != "#[cfg(test)]" && !line.starts_with("mod tests {"));
-    lines.map(|line| line.split("//").next().unwrap_or_default().to_owned()).collect()
+    let (mut lines, mut code) = (text.lines(), Vec::new());
+    while let Some(line) = lines.next() {
+        if line == "#[cfg(test)]" || line.starts_with("#[cfg(all(test,") {
+            // Skips one item. After `cargo fmt`, it ends on the first unindented line that ends with `;` or `}`.
+            lines.find(|line| !line.starts_with([' ', '/']) && line.ends_with([';', '}']));
+        } else {
+            code.push(line.split("//").next().unwrap_or_default().to_owned());
+        }
+    }
+    code
+}
+
+#[test]
+fn code_after_a_test_item_is_checked() {
+    let text = "#[cfg(test)]\nmod a;\nmod b;\n#[cfg(test)]\nmod tests {\n    use c;\n}\nmod d;";
+    assert_eq!(code(Path::new("mod.rs"), text), ["mod b;", "mod d;"]);
 }
 
 #[test]

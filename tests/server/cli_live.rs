@@ -278,8 +278,7 @@ fn top_shows_a_cluster_on_a_terminal_and_goes_at_q() {
     let program = env!("CARGO_BIN_EXE_disque");
     let command = format!("'{program}' -p {} --top -i 0.1; echo it ended with $?; read", servers[0].port);
     let Some(terminal) = Tmux::start(&command) else {
-        println!("SKIPPED: --top is not tested on a terminal without tmux (apt-get install tmux)");
-        return;
+        return crate::support::skip_without("tmux");
     };
     terminal.shows("both nodes are well", |screen| screen.contains("2 of 2 nodes well  4 jobs in 2 queues"));
     let first_queue = |screen: &str| screen.lines().nth(6).unwrap_or_default().to_owned();

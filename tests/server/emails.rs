@@ -91,7 +91,7 @@ fn until(workers: &mut Workers<'_>, client: &mut Connection, sent: usize, given_
 #[test]
 fn emails_that_cannot_be_sent_are_put_aside_and_all_others_are_sent() {
     if !Command::new("python3").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        return println!("skipped: there is no python3");
+        return crate::support::skip_without("python3");
     }
     let _turn = alone();
     let server = Server::start(&[]);

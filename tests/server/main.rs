@@ -47,6 +47,7 @@ mod page;
 mod peers;
 mod pressure;
 mod protocol;
+mod releases;
 mod rolling;
 mod secret;
 mod startup;

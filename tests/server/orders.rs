@@ -27,7 +27,7 @@ impl Drop for Helper {
 fn as_many_jobs_are_delivered_as_rows_are_committed_though_the_program_is_killed_at_every_step() {
     let has_python = Command::new("python3").args(["-c", "import sqlite3"]).output();
     if !has_python.is_ok_and(|output| output.status.success()) {
-        return println!("skipped: there is no python3 with SQLite");
+        return crate::support::skip_without("python3 with SQLite");
     }
     let _turn = alone();
     let server = Server::start(&[]);

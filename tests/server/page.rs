@@ -59,10 +59,7 @@ fn fill(server: &Server) -> String {
 fn the_page_works_in_a_browser() {
     let browser = program(&["chromium", "chromium-browser", "google-chrome"]);
     let (Some(browser), Some(node)) = (browser, program(&["node"])) else {
-        println!(
-            "SKIPPED: the page is not tested without Chromium and Node (apt-get install chromium nodejs)"
-        );
-        return;
+        return crate::support::skip_without("Chromium and Node (apt-get install chromium nodejs)");
     };
     let (server, url) = start(&[]);
     let id = fill(&server);

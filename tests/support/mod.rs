@@ -33,6 +33,12 @@ pub fn run_again(mut launcher: Command, test: &str) {
     assert!(output.status.success() && stdout.contains("1 passed"), "{test}: {}", output.status);
 }
 
+/// Reports that a test cannot run without a program. With `CI=true` that is a failure.
+pub fn skip_without(program: &str) {
+    assert!(std::env::var("CI").as_deref() != Ok("true"), "this test needs {program}, and CI skips nothing");
+    println!("SKIPPED: this test needs {program}");
+}
+
 /// A directory that goes away with the test.
 pub struct Scratch(PathBuf);
 

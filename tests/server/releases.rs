@@ -1,0 +1,106 @@
+//! Data directories that released versions wrote (`tests/releases/record`) open whole.
+
+use std::path::Path;
+use std::process::Command;
+
+use disque::resp::Value;
+
+use crate::acl::{all_text, is_denied, log_in};
+use crate::support::{Connection, Scratch, Server};
+use crate::tools::{bodies, info_number, launch, text, wait_until, words};
+
+/// Checks a copy of the directory as it was recorded, and again after this version has rewritten it.
+fn open(commit: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Connection, &str)) -> Scratch {
+    let dir = Scratch::new();
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(commit);
+    assert!(
+        Command::new("cp")
+            .arg("-R")
+            .arg(recorded.join("."))
+            .arg(dir.path())
+            .status()
+            .expect("cp runs")
+            .success()
+    );
+    let table = std::fs::read_to_string(recorded.join("nodes.conf")).expect("there is a node table");
+    for _ in 0..2 {
+        let mut server =
+            launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 {options}")));
+        let mut operator = server.connect();
+        wait_until("the file is loaded", || info_number(&mut operator, "loading") == 0);
+        assert!(table.contains(&text(&operator.run("CLUSTER MYID"))));
+        assert_eq!(info_number(&mut operator, "registered_jobs"), jobs);
+        for part in ["base", "log"] {
+            assert_eq!(
+                bodies(&operator.run(&format!("QPEEK {part}.waiting 9"))),
+                ["first", "zweiter Auftrag ✓"]
+            );
+            shows(
+                &mut operator,
+                &format!("JSCAN BUSYLOOP QUEUE {part}.delayed STATE delayed REPLY all"),
+                "later",
+            );
+            shows(
+                &mut operator,
+                &format!("JSCAN BUSYLOOP QUEUE {part}.leased STATE active REPLY all"),
+                "running",
+            );
+            shows(&mut operator, &format!("PAUSE {part}.paused state"), "out");
+            check(&server, &mut operator, part);
+        }
+        operator.send(&["SHUTDOWN", "REWRITE-AOF"]);
+        assert_eq!(server.wait(), Some(0));
+    }
+    dir
+}
+
+fn shows(connection: &mut Connection, request: &str, expected: &str) {
+    let reply = all_text(&connection.run(request));
+    assert!(reply.contains(expected), "{request}: {reply}");
+}
+
+#[test]
+fn data_of_27c2d30_opens_whole() {
+    open("27c2d30", "--appendonly yes", 8, |_, _, _| {});
+}
+
+#[test]
+fn data_of_3518359_opens_whole() {
+    open("3518359", "--appendonly yes", 16, |server, operator, part| {
+        for (request, expected) in [
+            ("QPEEK $.extras 1", "high"),
+            ("SHOW KEY $.extras key", "region eu"),
+            ("JSCAN BUSYLOOP QUEUE $.extras REPLY all", "group g"),
+            ("QREAD $.kept", "retained"),
+            ("JSCAN BUSYLOOP STATE done REPLY all", "outcome"),
+            ("JSCAN BUSYLOOP QUEUE $.failing.dead REPLY all", "smtp"),
+            ("QPEEK $.purged 9", "spared"),
+            ("QCONF GET $.any ttl", "18250d"),
+            ("QBINDINGS $.topic", "region = eu"),
+            ("CRON GET $", "Europe/Berlin"),
+            ("CRON GET $", "paused"),
+        ] {
+            shows(operator, &request.replace('$', part), expected);
+        }
+        let mut worker = log_in(server, "worker");
+        assert_eq!(worker.run("CLIENT SETNAME w"), Value::ok());
+        assert_eq!(is_denied(&worker.run(&format!("GETJOB NOHANG FROM {part}.empty"))), part == "base");
+        assert!(is_denied(&worker.run("ACL LIST")));
+    });
+}
+
+#[test]
+fn readers_of_an_acl_file_lose_administration_and_later_changes_stay() {
+    let options = "--appendonly yes --aclfile users.acl --logfile server.log";
+    let dir = open("3518359", options, 16, |server, operator, _| {
+        shows(operator, "ACL USERS", "default reader rotated viewer worker");
+        shows(&mut server.connect(), "AUTH rotated secret", "WRONGPASS");
+        for user in ["reader", "rotated"] {
+            shows(operator, &format!("ACL DRYRUN {user} SHUTDOWN"), "no permissions");
+            shows(operator, &format!("ACL DRYRUN {user} QCONF GET q"), "OK");
+        }
+    });
+    let log = std::fs::read_to_string(dir.path().join("server.log")).expect("there is a log");
+    let warnings: Vec<&str> = log.lines().filter(|line| line.contains("+@read")).collect();
+    assert!(warnings.len() == 2 && warnings.iter().all(|line| line.contains("viewer")), "{log}");
+}
