@@ -270,10 +270,9 @@ fn shown(line: &[u8]) -> String {
     cut(line)
 }
 
-/// Ends at any punctuation, since people also write `name=value` and `name:value`.
+/// Ends at any byte that no name has, since people also write `name=value` and paste non-breaking spaces.
 fn first_word(line: &[u8]) -> &[u8] {
-    let mut words =
-        line.split(|byte| byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"-_".contains(byte));
+    let mut words = line.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_".contains(byte));
     words.find(|word| !word.is_empty()).unwrap_or_default()
 }
 

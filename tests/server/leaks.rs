@@ -23,6 +23,7 @@ fn errors_in_files_name_the_line_and_no_password() {
         "masterauth hunter2",
         "requirepass=hunter2",
         "requirepass:hunter2",
+        "requirepass\u{a0}hunter2",
         "password \"hunter2",
         "port 1 requirepass hunter2",
         "port 1\rcluster-secret hunter2",
