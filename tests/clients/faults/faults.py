@@ -1,0 +1,112 @@
+"""The columns of the matrix. A fault that interrupts work returns the seconds until it resumed."""
+
+import os
+import signal
+import time
+
+from processes import PATIENCE, wait_until
+from workers import REQUEUE_ON_GROUP_SIGNAL
+
+
+def lose_node(cell, fault, *, tls=False):
+    """Apply `fault` to the node that the worker uses, while jobs are running, queued and being added."""
+    cell.start(3, tls=tls)
+    node = wait_until(lambda: next((node for node in cell.nodes if node.blocked_clients()), None), "the worker waits")
+    cell.wait_started(cell.add("sleep"))
+    cell.add_many(50, "ok")
+    since = time.monotonic()
+    fault(node)
+    seconds = cell.resume(since)
+    cell.check_nothing_is_lost()
+    return node, seconds
+
+
+def killed(cell, *, tls=False):
+    _, seconds = lose_node(cell, lambda node: node.kill(), tls=tls)
+    cell.wait_acknowledged()
+    return seconds
+
+
+def frozen(cell):
+    node, seconds = lose_node(cell, lambda node: node.process.send_signal(signal.SIGSTOP))
+    node.process.send_signal(signal.SIGCONT)
+    cell.check_nothing_is_lost()
+    cell.wait_acknowledged()
+    return seconds
+
+
+def drained(cell):
+    node, seconds = lose_node(cell, lambda node: node.ask("CLUSTER", "LEAVING", "yes"))
+    wait_until(lambda: not node.unfinished("first"), "the node is drained")
+    node.kill()
+    cell.check_nothing_is_lost()
+    return seconds
+
+
+def restarts(cell):
+    cell.start(1)
+    [node] = cell.nodes
+    longest = 0
+    for _ in range(20):
+        cell.add_many(5, "ok")
+        node.kill()
+        node.start()
+        wait_until(lambda: node.sees(0), "the node is up")
+        longest = max(longest, cell.resume(time.monotonic()))
+    cell.check_nothing_is_lost()
+    cell.wait_acknowledged()
+    return longest
+
+
+def fork(cell):
+    cell.start(1)
+    parents = [cell.add("fork") for _ in range(4)]
+    cell.wait_done([*parents, *(f"{name}.child" for name in parents)])
+    cell.check_nothing_is_lost()
+    cell.wait_acknowledged()
+    assert [cell.worker.seen["started"][name] for name in parents] == [1] * 4, "a job that forked ran twice"
+
+
+def signals(cell):
+    """SIGTERM to the whole process group, as systemd sends it."""
+    cell.start(1)
+    name = cell.add("sleep")
+    cell.wait_started(name)
+    os.killpg(cell.worker.process.pid, signal.SIGTERM)
+    status = cell.worker.process.wait(PATIENCE)
+    cell.worker.reader.join(PATIENCE)
+    assert status == 0, f"the worker exited with status {status}"
+    if cell.name in REQUEUE_ON_GROUP_SIGNAL:
+        cell.worker = cell.program("work")
+        cell.wait_done([name])
+    assert cell.worker.seen["done"][name] == 1, "the running job was not finished"
+    cell.wait_acknowledged()
+
+
+def poison(cell):
+    cell.start(1)
+    big = cell.add("big")
+    cell.wait_done([big])
+    cell.wait_acknowledged()
+    assert cell.worker.seen["started"][big] == 1, "the job with an oversized result ran twice"
+    for body in (b"hello", b"\xff\x00", b"{}"):
+        cell.nodes[0].ask("ADDJOB", "first", body, 0)
+    # More than any worker has slots.
+    cell.add_many(20, "exit")
+    cell.add_many(199, "fail")
+    last = cell.add("fail")
+    since = time.monotonic()
+    cell.wait_done([cell.add("ok", "second")])
+    seconds = time.monotonic() - since
+    cell.wait_started(last)
+    cell.wait_done([cell.add("ok")])
+    assert cell.worker.process.poll() is None, "the worker has exited"
+    return seconds
+
+
+def tls(cell):
+    """Failover in a cluster that requires client certificates."""
+    return killed(cell, tls=True)
+
+
+FAULTS = {fault.__name__: fault for fault in (restarts, frozen, killed, drained, tls, poison, fork, signals)}
