@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use disque::config::{self, StartAction};
+use disque::config::{self, Invocation};
 use disque::net;
 
 fn main() -> ExitCode {
@@ -13,16 +13,17 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match config::load(std::env::args_os().skip(1), &start_dir, &mut config::read_source) {
-        Ok(StartAction::Print(text)) => {
+    match config::parse(std::env::args_os().skip(1), &start_dir, &mut config::read_source) {
+        Ok(Invocation::Print(text)) => {
             println!("{}", text.trim_end());
             ExitCode::SUCCESS
         }
-        Ok(StartAction::Run(loaded)) => net::serve(*loaded).unwrap_or_else(|error| {
+        Ok(Invocation::Run(loaded)) => net::run(*loaded).unwrap_or_else(|error| {
             tracing::error!("{error}");
             eprintln!("disque-server: {error}");
             ExitCode::FAILURE
         }),
+        Ok(other) => unreachable!("the library of this package asks for {other:?}"),
         Err(error) => {
             eprintln!("{error}");
             ExitCode::FAILURE

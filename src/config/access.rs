@@ -1,75 +1,75 @@
 //! CONFIG GET and CONFIG SET.
 
 use super::error::SetError;
-use super::{Change, Config, Parameter};
+use super::{Change, Configuration, Setting};
 use crate::types::glob;
 use crate::types::value::ValueError;
 
-/// The order of CONFIG GET's answers: that of RC1, then what RC1 could not show.
-const ORDER: [Parameter; Parameter::ALL.len()] = [
-    Parameter::RequirePass,
-    Parameter::UnixSocket,
-    Parameter::LogFile,
-    Parameter::PidFile,
-    Parameter::MaxMemory,
-    Parameter::Timeout,
-    Parameter::AutoAofRewritePercentage,
-    Parameter::AutoAofRewriteMinSize,
-    Parameter::SlowlogLogSlowerThan,
-    Parameter::LatencyMonitorThreshold,
-    Parameter::SlowlogMaxLen,
-    Parameter::Port,
-    Parameter::TcpBacklog,
-    Parameter::MaxClients,
-    Parameter::Hz,
-    Parameter::ClusterNodeTimeout,
-    Parameter::TcpKeepalive,
-    Parameter::NoAppendFsyncOnRewrite,
-    Parameter::Daemonize,
-    Parameter::AofRewriteIncrementalFsync,
-    Parameter::AofLoadTruncated,
-    Parameter::AofEnqueueJobsOnce,
-    Parameter::MaxMemoryPolicy,
-    Parameter::LogLevel,
-    Parameter::AppendFsync,
-    Parameter::AppendOnly,
-    Parameter::Dir,
-    Parameter::ClientOutputBufferLimit,
-    Parameter::UnixSocketPerm,
-    Parameter::Bind,
-    Parameter::AppendFileName,
-    Parameter::ClusterConfigFile,
-    Parameter::ClusterPort,
-    Parameter::ClusterSeeds,
-    Parameter::ClusterAnnounceIp,
-    Parameter::ClusterAnnouncePort,
-    Parameter::ClusterAnnounceBusPort,
-    Parameter::ClusterLinkSendbufLimit,
-    Parameter::LogFormat,
-    Parameter::HttpPort,
-    Parameter::HttpBind,
-    Parameter::HttpPage,
-    Parameter::HttpCommands,
-    Parameter::HttpMetricsQueues,
-    Parameter::DefaultReplicateMin,
-    Parameter::MaxMemoryClients,
-    Parameter::ProtectedMode,
-    Parameter::ClusterSecret,
-    Parameter::ClusterSecretFile,
-    Parameter::ClusterAuth,
-    Parameter::TlsPort,
-    Parameter::TlsCertFile,
-    Parameter::TlsKeyFile,
-    Parameter::TlsCaCertFile,
-    Parameter::TlsAuthClients,
-    Parameter::TlsProtocols,
-    Parameter::AclFile,
-    Parameter::AuditLog,
-    Parameter::TlsCluster,
-    Parameter::TlsHttp,
-    Parameter::ClusterName,
-    Parameter::RequirePassFile,
-    Parameter::CoreDumps,
+/// The parameters that CONFIG GET lists first, in their released order. All others follow in the order of the table.
+const ORDER: &[Setting] = &[
+    Setting::RequirePass,
+    Setting::UnixSocket,
+    Setting::LogFile,
+    Setting::PidFile,
+    Setting::MaxMemory,
+    Setting::Timeout,
+    Setting::AutoAofRewritePercentage,
+    Setting::AutoAofRewriteMinSize,
+    Setting::SlowlogLogSlowerThan,
+    Setting::LatencyMonitorThreshold,
+    Setting::SlowlogMaxLen,
+    Setting::Port,
+    Setting::TcpBacklog,
+    Setting::MaxClients,
+    Setting::Hz,
+    Setting::ClusterNodeTimeout,
+    Setting::TcpKeepalive,
+    Setting::NoAppendFsyncOnRewrite,
+    Setting::Daemonize,
+    Setting::AofRewriteIncrementalFsync,
+    Setting::AofLoadTruncated,
+    Setting::AofEnqueueJobsOnce,
+    Setting::MaxMemoryPolicy,
+    Setting::LogLevel,
+    Setting::AppendFsync,
+    Setting::AppendOnly,
+    Setting::Dir,
+    Setting::ClientOutputBufferLimit,
+    Setting::UnixSocketPerm,
+    Setting::Bind,
+    Setting::AppendFileName,
+    Setting::ClusterConfigFile,
+    Setting::ClusterPort,
+    Setting::ClusterSeeds,
+    Setting::ClusterAnnounceIp,
+    Setting::ClusterAnnouncePort,
+    Setting::ClusterAnnounceBusPort,
+    Setting::ClusterLinkSendbufLimit,
+    Setting::LogFormat,
+    Setting::HttpPort,
+    Setting::HttpBind,
+    Setting::HttpPage,
+    Setting::HttpCommands,
+    Setting::HttpMetricsQueues,
+    Setting::DefaultReplicateMin,
+    Setting::MaxMemoryClients,
+    Setting::ProtectedMode,
+    Setting::ClusterSecret,
+    Setting::ClusterSecretFile,
+    Setting::ClusterAuth,
+    Setting::TlsPort,
+    Setting::TlsCertFile,
+    Setting::TlsKeyFile,
+    Setting::TlsCaCertFile,
+    Setting::TlsAuthClients,
+    Setting::TlsProtocols,
+    Setting::AclFile,
+    Setting::AuditLog,
+    Setting::TlsCluster,
+    Setting::TlsHttp,
+    Setting::ClusterName,
+    Setting::RequirePassFile,
+    Setting::CoreDumps,
 ];
 
 /// What stands for the password in answers to patterns.
@@ -77,7 +77,7 @@ const PASSWORD_HIDDEN: &[u8] = b"(set; ask for requirepass by name)";
 /// What stands for a secret that no client needs.
 const SECRET_HIDDEN: &[u8] = b"(set)";
 
-impl Config {
+impl Configuration {
     /// The parameters whose name matches the glob `pattern`, in any case, with their values.
     ///
     /// The password is only told to those who ask for it by its name: monitoring asks for `*` and stores what
@@ -86,11 +86,14 @@ impl Config {
         if pattern.eq_ignore_ascii_case(b"save") {
             return vec![("save", Vec::new())];
         }
-        if pattern.eq_ignore_ascii_case(Parameter::RequirePass.name().as_bytes()) {
-            return vec![(Parameter::RequirePass.name(), self.show(Parameter::RequirePass))];
+        if pattern.eq_ignore_ascii_case(Setting::RequirePass.name().as_bytes()) {
+            return vec![(Setting::RequirePass.name(), self.show(Setting::RequirePass))];
         }
-        let matching =
-            ORDER.iter().filter(|parameter| glob::matches_any_case(pattern, parameter.name().as_bytes()));
+        let others = Setting::ALL.iter().filter(|parameter| !ORDER.contains(parameter));
+        let matching = ORDER
+            .iter()
+            .chain(others)
+            .filter(|parameter| glob::matches_any_case(pattern, parameter.name().as_bytes()));
         matching.map(|parameter| (parameter.name(), self.show_publicly(*parameter))).collect()
     }
 
@@ -105,10 +108,10 @@ impl Config {
         found
     }
 
-    fn show_publicly(&self, parameter: Parameter) -> Vec<u8> {
+    fn show_publicly(&self, parameter: Setting) -> Vec<u8> {
         match parameter {
-            Parameter::RequirePass if self.requirepass.bytes().is_some() => PASSWORD_HIDDEN.to_vec(),
-            Parameter::ClusterSecret if self.cluster_secret.secrets().next().is_some() => {
+            Setting::RequirePass if self.requirepass.bytes().is_some() => PASSWORD_HIDDEN.to_vec(),
+            Setting::ClusterSecret if self.cluster_secret.secrets().next().is_some() => {
                 SECRET_HIDDEN.to_vec()
             }
             parameter => self.show(parameter),
@@ -119,9 +122,9 @@ impl Config {
     ///
     /// On an error nothing has changed. A change that the caller cannot apply is undone by the caller: let it
     /// try with a clone and keep that only if all went well.
-    pub fn set(&mut self, name: &[u8], value: &[u8]) -> Result<Parameter, SetError> {
+    pub fn set(&mut self, name: &[u8], value: &[u8]) -> Result<Setting, SetError> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let parameter = Parameter::named(name).ok_or_else(|| SetError::Unsupported { name: text(name) })?;
+        let parameter = Setting::named(name).ok_or_else(|| SetError::Unsupported { name: text(name) })?;
         if parameter.change() == Change::AtStart {
             return Err(SetError::NeedsRestart { name: text(name) });
         }
@@ -137,7 +140,7 @@ impl Config {
             ValueError::Unavailable(remedy) => {
                 SetError::Unavailable { name: text(name), value: text(value), remedy }
             }
-            _ if matches!(parameter, Parameter::RequirePass | Parameter::ClusterSecret) => {
+            _ if matches!(parameter, Setting::RequirePass | Setting::ClusterSecret) => {
                 SetError::Invalid { name: text(name), value: "(not shown)".to_owned() }
             }
             _ => SetError::Invalid { name: text(name), value: text(value) },
@@ -150,12 +153,12 @@ impl Config {
 mod tests {
     use super::*;
 
-    fn get(config: &Config, pattern: &str) -> Vec<(&'static str, String)> {
+    fn get(config: &Configuration, pattern: &str) -> Vec<(&'static str, String)> {
         let text = |value| String::from_utf8(value).expect("the tests' values are UTF-8");
         config.get(pattern.as_bytes()).into_iter().map(|(name, value)| (name, text(value))).collect()
     }
 
-    fn set(config: &mut Config, name: &str, value: &str) -> Result<Parameter, String> {
+    fn set(config: &mut Configuration, name: &str, value: &str) -> Result<Setting, String> {
         config.set(name.as_bytes(), value.as_bytes()).map_err(|error| error.to_string())
     }
 
@@ -230,15 +233,16 @@ mod tests {
             ("requirepass-file", ""),
             ("core-dumps", "no"),
         ]);
-        assert_eq!(get(&Config::default(), "*"), expected);
-        for parameter in Parameter::ALL {
-            assert_eq!(ORDER.iter().filter(|listed| *listed == parameter).count(), 1, "{parameter:?}");
+        let all = get(&Configuration::default(), "*");
+        assert_eq!(all[..expected.len()], expected);
+        for parameter in Setting::ALL {
+            assert_eq!(all.iter().filter(|(name, _)| *name == parameter.name()).count(), 1, "{parameter:?}");
         }
     }
 
     #[test]
     fn patterns_ignore_case_and_retired_names_are_unknown() {
-        let config = Config::default();
+        let config = Configuration::default();
         assert_eq!(get(&config, "MAXMEMORY-P*"), owned(&[("maxmemory-policy", "acks")]));
         assert_eq!(get(&config, "save"), owned(&[("save", "")]));
         assert_eq!(get(&config, "databases"), []);
@@ -247,19 +251,19 @@ mod tests {
 
     #[test]
     fn the_password_is_told_to_those_who_name_it() {
-        let mut config = Config::default();
-        assert_eq!(set(&mut config, "requirepass", "sekret"), Ok(Parameter::RequirePass));
+        let mut config = Configuration::default();
+        assert_eq!(set(&mut config, "requirepass", "sekret"), Ok(Setting::RequirePass));
         assert_eq!(get(&config, "RequirePass"), owned(&[("requirepass", "sekret")]));
         assert_eq!(get(&config, "require*")[0].1.as_bytes(), PASSWORD_HIDDEN);
-        assert_eq!(set(&mut config, "requirepass", ""), Ok(Parameter::RequirePass));
+        assert_eq!(set(&mut config, "requirepass", ""), Ok(Setting::RequirePass));
         assert_eq!(get(&config, "require*"), owned(&[("requirepass", ""), ("requirepass-file", "")]));
         assert!(set(&mut config, "requirepass", &"x".repeat(513)).is_err());
     }
 
     #[test]
     fn every_parameter_that_may_change_can_be_set_to_what_it_shows() {
-        let mut config = Config::default();
-        for parameter in Parameter::ALL {
+        let mut config = Configuration::default();
+        for parameter in Setting::ALL {
             let value = config.show(*parameter);
             let set = config.set(parameter.name().to_uppercase().as_bytes(), &value);
             match parameter.change() {
@@ -267,12 +271,12 @@ mod tests {
                 Change::AtStart => assert!(matches!(set, Err(SetError::NeedsRestart { .. }))),
             }
         }
-        assert_eq!(config, Config::default());
+        assert_eq!(config, Configuration::default());
     }
 
     #[test]
     fn set_is_as_lenient_as_files_are() {
-        let mut config = Config::default();
+        let mut config = Configuration::default();
         for (name, value, shown) in [
             ("auto-aof-rewrite-min-size", "32mb", "33554432"),
             ("maxmemory", "2GB", "2147483648"),
@@ -293,7 +297,7 @@ mod tests {
 
     #[test]
     fn refusals_have_the_published_texts_and_change_nothing() {
-        let mut config = Config::default();
+        let mut config = Configuration::default();
         for (name, value, text) in [
             ("save", "", "Unsupported CONFIG parameter: save"),
             ("watchdog-period", "100", "Unsupported CONFIG parameter: watchdog-period"),
@@ -310,6 +314,6 @@ mod tests {
         ] {
             assert_eq!(set(&mut config, name, value), Err(text.to_owned()));
         }
-        assert_eq!(config, Config::default());
+        assert_eq!(config, Configuration::default());
     }
 }

@@ -10,9 +10,10 @@ use super::kinds::Directory;
 use super::reference;
 use super::retired;
 use super::words::quote;
-use super::{Config, Parameter};
+use super::{Configuration, Setting};
 use crate::resp::split_quoted;
 use crate::types::nearest;
+use crate::types::value::ValueError;
 
 /// How deep files may include files.
 const MAX_INCLUDE_DEPTH: usize = 16;
@@ -35,18 +36,20 @@ pub type ReadSource<'a> = dyn FnMut(&Source) -> io::Result<Vec<u8>> + 'a;
 
 /// What the command line asks for.
 #[derive(Debug)]
-pub enum StartAction {
+#[non_exhaustive]
+pub enum Invocation {
     /// Run with this configuration.
-    Run(Box<Loaded>),
+    Run(Box<Startup>),
     /// Print this text to the standard output and exit with 0.
     Print(String),
 }
 
 /// A configuration and what goes with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loaded {
+#[non_exhaustive]
+pub struct Startup {
     /// The parameters. `dir` is absolute if the start directory was.
-    pub config: Config,
+    pub config: Configuration,
     /// The main file, absolute; what INFO shows and CONFIG REWRITE writes. `None` without a file, and for
     /// `-`.
     pub file: Option<PathBuf>,
@@ -82,15 +85,28 @@ impl RenamedCommand {
 /// The first argument is a file, or `-`, unless it begins with `--`; each `--name` begins a line that the
 /// arguments after it continue; `--name=value` is one line by itself. These lines come after the file's, so
 /// the command line wins. Relative paths of files start from `start_dir`, and so does a relative `dir`.
-pub fn load(
+pub fn parse(
     args: impl IntoIterator<Item = OsString>,
     start_dir: &Path,
     read: &mut ReadSource<'_>,
-) -> Result<StartAction, ConfigError> {
+) -> Result<Invocation, ConfigError> {
+    parse_checked(args, start_dir, read, |_, _| Ok(()))
+}
+
+/// Accepts or refuses the value that a line has just given to a parameter.
+pub(super) type Check = fn(&Configuration, Setting) -> Result<(), ValueError>;
+
+/// [`parse`], with a further check of each line.
+pub(super) fn parse_checked(
+    args: impl IntoIterator<Item = OsString>,
+    start_dir: &Path,
+    read: &mut ReadSource<'_>,
+    check: Check,
+) -> Result<Invocation, ConfigError> {
     let args: Vec<Vec<u8>> = args.into_iter().map(OsString::into_vec).collect();
     match args.first().map(Vec::as_slice) {
-        Some(b"-v" | b"--version") => return Ok(StartAction::Print(reference::version())),
-        Some(b"-h" | b"--help") => return Ok(StartAction::Print(reference::help())),
+        Some(b"-v" | b"--version") => return Ok(Invocation::Print(reference::version())),
+        Some(b"-h" | b"--help") => return Ok(Invocation::Print(reference::help())),
         _ => {}
     }
     let (file, options) = match args.split_first() {
@@ -101,7 +117,7 @@ pub fn load(
         b"-" => Source::StandardInput,
         name => Source::File(start_dir.join(OsString::from_vec(name.to_vec()))),
     });
-    let mut loader = Loader::new(start_dir, read);
+    let mut loader = Loader::new(start_dir, read, check);
     if let Some(source) = &source {
         let text = loader.read_source(source, None)?;
         loader.text(source, &text, 0)?;
@@ -116,7 +132,7 @@ pub fn load(
         Source::File(path) => Some(path),
         Source::StandardInput | Source::CommandLine => None,
     });
-    loader.finish().map(|loaded| StartAction::Run(Box::new(loaded)))
+    loader.finish().map(|loaded| Invocation::Run(Box::new(loaded)))
 }
 
 /// The lines that command line options stand for.
@@ -146,16 +162,17 @@ fn option_line(directive: &[u8]) -> Vec<u8> {
 
 /// Takes lines one after the other.
 struct Loader<'a, 'r> {
-    loaded: Loaded,
+    loaded: Startup,
     included_files: usize,
     read: &'a mut ReadSource<'r>,
+    check: Check,
 }
 
 impl<'a, 'r> Loader<'a, 'r> {
-    fn new(start_dir: &Path, read: &'a mut ReadSource<'r>) -> Loader<'a, 'r> {
-        let config = Config { dir: Directory::new(start_dir), ..Config::default() };
-        let loaded = Loaded { config, file: None, warnings: Vec::new(), renamed_commands: Vec::new() };
-        Loader { loaded, included_files: 0, read }
+    fn new(start_dir: &Path, read: &'a mut ReadSource<'r>, check: Check) -> Loader<'a, 'r> {
+        let config = Configuration { dir: Directory::new(start_dir), ..Configuration::default() };
+        let loaded = Startup { config, file: None, warnings: Vec::new(), renamed_commands: Vec::new() };
+        Loader { loaded, included_files: 0, read, check }
     }
 
     fn read_source(&mut self, source: &Source, included_at: Option<&Place>) -> Result<Vec<u8>, ConfigError> {
@@ -212,10 +229,11 @@ impl<'a, 'r> Loader<'a, 'r> {
     }
 
     fn parameter(&mut self, name: &[u8], values: &[&[u8]], depth: usize) -> Result<(), Problem> {
-        if let Some(parameter) = Parameter::named(name) {
+        if let Some(parameter) = Setting::named(name) {
             let config = &mut self.loaded.config;
             let bad_value = |error| Problem::BadValue { name: parameter.name(), error };
             config.assign(parameter, values).map_err(bad_value)?;
+            (self.check)(config, parameter).map_err(bad_value)?;
             if depth > 0 {
                 config.set_by_includes.insert(parameter);
             }
@@ -233,14 +251,14 @@ impl<'a, 'r> Loader<'a, 'r> {
             }
             return Ok(());
         }
-        let names = Parameter::ALL.iter().map(|parameter| parameter.name());
+        let names = Setting::ALL.iter().map(|parameter| parameter.name());
         let nearest = nearest(name, names.chain(retired::DIRECTIVES.iter().copied()));
         let shown_name = if first_word(name) == name { cut(name) } else { shown(name) };
         Err(Problem::UnknownDirective { name: shown_name, nearest })
     }
 
     /// Checks what only the whole can tell.
-    fn finish(self) -> Result<Loaded, ConfigError> {
+    fn finish(self) -> Result<Startup, ConfigError> {
         let mut loaded = self.loaded;
         let config = &loaded.config;
         if config.client_port() == 0 && config.unixsocket.is_none() {
@@ -249,8 +267,8 @@ impl<'a, 'r> Loader<'a, 'r> {
         if (1..LITTLE_MEMORY).contains(&config.maxmemory.0) {
             loaded.warnings.push(Warning::LittleMemory { maxmemory: config.maxmemory.0 });
         }
-        if config.hz != Config::default().hz {
-            let (name, reason) = (Parameter::Hz.name(), "timers fire exactly when they are due");
+        if config.hz != Configuration::default().hz {
+            let (name, reason) = (Setting::Hz.name(), "timers fire exactly when they are due");
             loaded.warnings.push(Warning::NoEffect { name, reason });
         }
         Ok(loaded)
@@ -259,10 +277,10 @@ impl<'a, 'r> Loader<'a, 'r> {
 
 /// A line as an error shows it: cut if it is long, and only its first word if the rest may hold a secret.
 fn shown(line: &[u8]) -> String {
-    let secrets = [Parameter::RequirePass, Parameter::ClusterSecret].map(Parameter::name);
+    let secrets = [Setting::RequirePass, Setting::ClusterSecret].map(Setting::name);
     let (name, lower) = (first_word(line), String::from_utf8_lossy(line).to_lowercase());
     // The name of a parameter such as `cluster-auth` says nothing about its value.
-    let is_known = Parameter::named(name).is_some() && line.starts_with(name);
+    let is_known = Setting::named(name).is_some() && line.starts_with(name);
     let rest = if is_known { &lower[name.len()..] } else { &lower };
     if nearest(name, secrets.into_iter()).is_some() || SECRET_HINTS.iter().any(|hint| rest.contains(hint)) {
         return format!("{} (not shown)", cut(name));

@@ -1,18 +1,19 @@
 //! The parameters as the manual shows them, printed from their table.
 
 use super::reference::default_text;
-use super::{Change, Parameter, Section};
+use super::table::Group;
+use super::{Change, Setting};
 
 /// Every parameter with its default and its explanation, in Markdown, for docs/manual/configuration.md.
 pub fn manual() -> String {
     let mut text = String::new();
-    for section in Parameter::SECTIONS {
+    for section in Setting::GROUPS {
         text += &section_text(section);
     }
     text
 }
 
-fn section_text(section: &Section) -> String {
+fn section_text(section: &Group) -> String {
     let mut text = format!("### {}\n", section.title);
     for parameter in section.parameters {
         let change = match parameter.change() {

@@ -1,15 +1,15 @@
 //! The parameter table behind the file, the command line, CONFIG and disque.conf.
 //!
 //! `parameters.rs` declares every parameter once, with its type, default, limits, and explanation. From that
-//! come the struct [`Config`], which the rest of the server reads fields of, and all texts that name
-//! parameters.
+//! come the struct [`Configuration`], which the rest of the server reads fields of, and all texts that name
+//! parameters. [`Config`], [`Parameter`] and [`load`] are the interface of release 0.2, which cannot gain members.
 //!
 //! This room applies nothing: it does not enter `dir`, open `logfile`, raise the limit of descriptors or
-//! rename commands. It reads no files either, but for [`read_source`]; [`load`] gets that passed. Rewriting
+//! rename commands. It reads no files either, but for [`read_source`]; [`parse`] gets that passed. Rewriting
 //! is text to text; the caller writes the file.
 //!
 //! Invariants:
-//! * A [`Config`] only ever holds values that its table takes; a refused change leaves it as it was.
+//! * A [`Configuration`] only ever holds values that its table takes; a refused change leaves it as it was.
 //! * What a value is printed as, in CONFIG GET or in a file, reads as the same value.
 //! * No text, of any bytes, makes it panic.
 //!
@@ -26,6 +26,7 @@ mod load;
 mod manual;
 mod parameters;
 mod reference;
+mod released;
 mod retired;
 mod rewrite;
 mod sample;
@@ -44,14 +45,15 @@ pub use kinds::{
     Directory, FileMode, FileName, FilePath, Fsync, Hertz, KeepAlive, LogFormat, LogLevel, OutputLimit,
     Password, SlowerThan,
 };
-pub use load::{Loaded, ReadSource, RenamedCommand, StartAction, load};
+pub use load::{Invocation, ReadSource, RenamedCommand, Startup, parse};
 pub use manual::manual;
-pub use parameters::{Config, Parameter};
+pub use parameters::{Configuration, Setting};
+pub use released::{Config, Loaded, Parameter, ParameterSet, Section, StartAction, load};
 pub use sample::sample;
 pub use secret::{ClusterAuth, ClusterName, ClusterSecret};
 pub use seeds::{AnnouncedIp, Seed, Seeds};
 pub use system::read_source;
-pub use table::{Change, ParameterSet, Section};
+pub use table::{Change, SettingSet};
 pub use tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 
 use std::path::{Path, PathBuf};
@@ -59,7 +61,7 @@ use std::path::{Path, PathBuf};
 use crate::engine::EngineSettings;
 use crate::types::limits::BUS_PORT_OFFSET;
 
-impl Config {
+impl Configuration {
     /// The part that the engine needs. After a change, tell the engine if this differs from before.
     pub fn engine(&self) -> EngineSettings {
         EngineSettings {

@@ -1,7 +1,8 @@
 //! The table of parameters: the one place where a parameter is declared.
 //!
 //! The file, the command line, CONFIG GET, SET and REWRITE, `--help` and `disque.conf` all come from these
-//! rows. Whoever changes a row makes `disque.conf` anew: `UPDATE_GOLDEN=1 cargo test sample`.
+//! rows. To add a parameter, add a row anywhere and read its field of [`Configuration`]. Then regenerate `disque.conf`
+//! and the reference: `UPDATE_GOLDEN=1 cargo test --lib --test docs`.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +14,7 @@ use super::kinds::{
 };
 use super::secret::{ClusterAuth, ClusterName, ClusterSecret};
 use super::seeds::{AnnouncedIp, Seeds};
-use super::table::{Change, ParameterSet, Section, parameters};
+use super::table::{Change, Group, SettingSet, parameters};
 use super::tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 use crate::engine::EvictionPolicy;
 use crate::types::Millis;
@@ -356,15 +357,12 @@ parameters! {
 }
 
 /// A set of parameters is 128 bits.
-const _: () = assert!(Parameter::ALL.len() <= 128);
+const _: () = assert!(Setting::ALL.len() <= 128);
 
-impl Parameter {
+impl Setting {
     /// The parameter called `name`, in any case.
-    pub fn named(name: &[u8]) -> Option<Parameter> {
-        Parameter::ALL
-            .iter()
-            .find(|parameter| parameter.name().as_bytes().eq_ignore_ascii_case(name))
-            .copied()
+    pub fn named(name: &[u8]) -> Option<Setting> {
+        Setting::ALL.iter().find(|parameter| parameter.name().as_bytes().eq_ignore_ascii_case(name)).copied()
     }
 }
 

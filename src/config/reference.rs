@@ -1,18 +1,18 @@
 //! What `--help` and `--version` print.
 
-use super::{Config, Parameter};
+use super::{Configuration, Setting};
 
 /// What `--help` lists; the rest is in `disque.conf`.
-const OFTEN_USED: &[Parameter] = &[
-    Parameter::Port,
-    Parameter::Bind,
-    Parameter::RequirePass,
-    Parameter::Dir,
-    Parameter::LogFile,
-    Parameter::LogLevel,
-    Parameter::MaxMemory,
-    Parameter::MaxClients,
-    Parameter::ClusterNodeTimeout,
+const OFTEN_USED: &[Setting] = &[
+    Setting::Port,
+    Setting::Bind,
+    Setting::RequirePass,
+    Setting::Dir,
+    Setting::LogFile,
+    Setting::LogLevel,
+    Setting::MaxMemory,
+    Setting::MaxClients,
+    Setting::ClusterNodeTimeout,
 ];
 
 /// What `--version` prints.
@@ -42,8 +42,8 @@ pub(super) fn help() -> String {
 }
 
 /// The default of `parameter`, as a file holds it.
-pub(super) fn default_text(parameter: Parameter) -> String {
-    let value = Config::default().write(parameter).unwrap_or(b"\"\"".to_vec());
+pub(super) fn default_text(parameter: Setting) -> String {
+    let value = Configuration::default().write(parameter).unwrap_or(b"\"\"".to_vec());
     String::from_utf8(value).expect("defaults are ASCII")
 }
 

@@ -1,7 +1,7 @@
 //! CONFIG REWRITE: a file's new text from its old one and what was changed at run time.
 
 use super::words::quote;
-use super::{Config, Parameter, ParameterSet};
+use super::{Configuration, Setting, SettingSet};
 use crate::resp::split_quoted;
 
 /// What parameters that the file did not mention are written below.
@@ -14,10 +14,10 @@ enum Line {
     /// An `include`, which hides what was set above it.
     Include,
     /// The value of a parameter.
-    Mention(Parameter),
+    Mention(Setting),
 }
 
-impl Config {
+impl Configuration {
     /// The text of a file that also sets the parameters in `changed` to their present values.
     ///
     /// All other lines stay as they are. What the command line or an included file sets is not copied: a password
@@ -25,11 +25,11 @@ impl Config {
     ///
     /// The first line that mentions a changed parameter takes its value, and further ones go. A parameter that `old` does
     /// not mention is added at the end, and so is one that an included file would set back. A missing file counts as empty.
-    pub fn rewrite(&self, old: &[u8], changed: ParameterSet) -> Vec<u8> {
+    pub fn rewrite(&self, old: &[u8], changed: SettingSet) -> Vec<u8> {
         let lines: Vec<&[u8]> = old.strip_suffix(b"\n").unwrap_or(old).split(|byte| *byte == b'\n').collect();
         let lines = if old.is_empty() { Vec::new() } else { lines };
         let last_include = lines.iter().rposition(|line| matches!(read_line(line), Line::Include));
-        let (mut text, mut written) = (Vec::new(), ParameterSet::default());
+        let (mut text, mut written) = (Vec::new(), SettingSet::default());
         for (index, line) in lines.iter().enumerate() {
             match read_line(line) {
                 Line::Mention(parameter) if changed.contains(parameter) => {
@@ -47,7 +47,7 @@ impl Config {
             }
         }
         let mut signed = lines.contains(&SIGNATURE);
-        for parameter in Parameter::ALL.iter().copied() {
+        for parameter in Setting::ALL.iter().copied() {
             let line = self.line(parameter);
             if written.contains(parameter) || !changed.contains(parameter) || line.is_empty() {
                 continue;
@@ -62,7 +62,7 @@ impl Config {
 
     /// The line that sets `parameter`; empty if it is unset, which needs a line only against an included
     /// file.
-    fn line(&self, parameter: Parameter) -> Vec<u8> {
+    fn line(&self, parameter: Setting) -> Vec<u8> {
         let value = match self.write(parameter) {
             Some(value) => value,
             None if self.set_by_includes.contains(parameter) => quote(b""),
@@ -86,7 +86,7 @@ fn read_line(line: &[u8]) -> Line {
         return Line::Other;
     }
     let Ok(words) = split_quoted(trimmed) else { return Line::Other };
-    match Parameter::named(&words[0]) {
+    match Setting::named(&words[0]) {
         Some(parameter) => Line::Mention(parameter),
         None if words[0].eq_ignore_ascii_case(b"include") => Line::Include,
         None => Line::Other,

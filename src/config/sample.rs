@@ -1,14 +1,15 @@
 //! The sample `disque.conf`, printed from the table of parameters.
 
 use super::reference::default_text;
-use super::{Change, Config, Parameter, Section};
+use super::table::Group;
+use super::{Change, Configuration, Setting};
 
 /// The text of `disque.conf`: every parameter with its explanation and its default.
 ///
 /// Prose begins with `# `; a directive that is better left out than set to its default begins with `#` alone.
 pub fn sample() -> String {
     let mut text = String::from(SAMPLE_HEAD);
-    for section in Parameter::SECTIONS {
+    for section in Setting::GROUPS {
         text += &sample_section(section);
     }
     text += SAMPLE_TAIL;
@@ -42,7 +43,7 @@ const SAMPLE_TAIL: &str = "
 #rename-command DEBUG \"\"
 ";
 
-fn sample_section(section: &Section) -> String {
+fn sample_section(section: &Group) -> String {
     let mut text = format!("\n# ==== {} ====\n", section.title);
     for parameter in section.parameters {
         text.push('\n');
@@ -53,7 +54,7 @@ fn sample_section(section: &Section) -> String {
             Change::AtStart => "# Changes with a restart.\n",
             Change::AtRunTime => "# Changes with a restart or CONFIG SET.\n",
         };
-        let comment = if Config::default().write(*parameter).is_none() { "#" } else { "" };
+        let comment = if Configuration::default().write(*parameter).is_none() { "#" } else { "" };
         text += &format!("{comment}{} {}\n", parameter.name(), default_text(*parameter));
     }
     text
@@ -93,11 +94,11 @@ mod tests {
             let name = directive.split(' ').next().unwrap();
             names.push(name);
             if !retired::DIRECTIVES.contains(&name) {
-                assert!(Parameter::named(name.as_bytes()).is_some_and(|p| p.name() == name), "{name}");
+                assert!(Setting::named(name.as_bytes()).is_some_and(|p| p.name() == name), "{name}");
                 assert_eq!(load_text(directive).unwrap().config, load_text("").unwrap().config, "{name}");
             }
         }
-        let parameters = Parameter::ALL.iter().map(|parameter| parameter.name());
+        let parameters = Setting::ALL.iter().map(|parameter| parameter.name());
         let mut expected: Vec<&str> = parameters.chain(retired::DIRECTIVES.iter().copied()).collect();
         names.sort_unstable();
         expected.sort_unstable();
@@ -107,7 +108,7 @@ mod tests {
     #[test]
     fn sample_means_the_same_as_no_file() {
         let sample = load_text(&sample()).unwrap();
-        assert_eq!(sample.config, Config { dir: start_dir(), ..Config::default() });
+        assert_eq!(sample.config, Configuration { dir: start_dir(), ..Configuration::default() });
         assert_eq!((sample.warnings.as_slice(), sample.renamed_commands.as_slice()), (&[][..], &[][..]));
     }
 

@@ -13,32 +13,32 @@ pub enum Change {
 
 /// A group of parameters that belong together.
 #[derive(Debug)]
-pub struct Section {
+pub(super) struct Group {
     /// Its heading in `disque.conf`.
-    pub title: &'static str,
+    pub(super) title: &'static str,
     /// Its parameters, in the order of `disque.conf`.
-    pub parameters: &'static [super::Parameter],
+    pub(super) parameters: &'static [super::Setting],
 }
 
 /// A set of parameters.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct ParameterSet(u128);
+pub struct SettingSet(u128);
 
-impl ParameterSet {
+impl SettingSet {
     /// Adds `parameter`.
-    pub fn insert(&mut self, parameter: super::Parameter) {
+    pub fn insert(&mut self, parameter: super::Setting) {
         self.0 |= 1 << parameter as u32;
     }
 
     /// Whether `parameter` is in the set.
-    pub fn contains(self, parameter: super::Parameter) -> bool {
+    pub fn contains(self, parameter: super::Setting) -> bool {
         self.0 & 1 << parameter as u32 != 0
     }
 }
 
-impl fmt::Debug for ParameterSet {
+impl fmt::Debug for SettingSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(super::Parameter::ALL.iter().filter(|p| self.contains(**p))).finish()
+        f.debug_set().entries(super::Setting::ALL.iter().filter(|p| self.contains(**p))).finish()
     }
 }
 
@@ -49,7 +49,7 @@ impl fmt::Debug for ParameterSet {
 /// Variant = "name-in-files", field: Type = default, AtStart, in 0..=9, check function;
 /// ```
 ///
-/// the struct [`Config`](super::Config) with a field for each, the enum [`Parameter`](super::Parameter) that
+/// the struct [`Configuration`](super::Configuration) with a field for each, the enum [`Setting`](super::Setting) that
 /// names them, and the functions that go from one to the other. `in` and `check` are optional.
 macro_rules! parameters {
     ($(
@@ -61,76 +61,78 @@ macro_rules! parameters {
             )+
         }
     )+) => {
-        /// Everything an operator can choose. Start with [`Config::default`] or [`load`](super::load).
+        /// Everything an operator can choose. Start with [`Configuration::default`] or [`parse`](super::parse).
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub struct Config {
+        #[non_exhaustive]
+        pub struct Configuration {
             $($( $(#[doc = $doc])+ pub $field: $type, )+)+
 
             /// Parameters that an included file sets, be it overridden later. CONFIG REWRITE must write these
             /// below the `include`, or the included file would win at the next start.
-            pub set_by_includes: ParameterSet,
+            pub set_by_includes: SettingSet,
         }
 
-        impl Default for Config {
-            fn default() -> Config {
-                Config {
+        impl Default for Configuration {
+            fn default() -> Configuration {
+                Configuration {
                     $($( $field: $default, )+)+
-                    set_by_includes: ParameterSet::default(),
+                    set_by_includes: SettingSet::default(),
                 }
             }
         }
 
         /// The name of a parameter.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        pub enum Parameter {
+        #[non_exhaustive]
+        pub enum Setting {
             $($(
                 #[doc = concat!("`", $name, "`")]
                 $variant,
             )+)+
         }
 
-        impl Parameter {
+        impl Setting {
             /// All parameters, in the order of `disque.conf`.
-            pub const ALL: &[Parameter] = &[$($( Parameter::$variant, )+)+];
+            pub const ALL: &[Setting] = &[$($( Setting::$variant, )+)+];
 
             /// All parameters, by subject.
-            pub const SECTIONS: &[Section] =
-                &[$( Section { title: $title, parameters: &[$( Parameter::$variant, )+] }, )+];
+            pub(super) const GROUPS: &[Group] =
+                &[$( Group { title: $title, parameters: &[$( Setting::$variant, )+] }, )+];
 
             /// What it is called in files, on the command line and by CONFIG.
             pub const fn name(self) -> &'static str {
                 match self {
-                    $($( Parameter::$variant => $name, )+)+
+                    $($( Setting::$variant => $name, )+)+
                 }
             }
 
             /// Its purpose and how to choose a value, in lines. The first line defines it.
             pub const fn doc(self) -> &'static [&'static str] {
                 match self {
-                    $($( Parameter::$variant => &[$($doc),+], )+)+
+                    $($( Setting::$variant => &[$($doc),+], )+)+
                 }
             }
 
             /// When it may change.
             pub const fn change(self) -> Change {
                 match self {
-                    $($( Parameter::$variant => Change::$change, )+)+
+                    $($( Setting::$variant => Change::$change, )+)+
                 }
             }
 
             /// Whether its value is made of several words.
             pub(super) const fn takes_many_words(self) -> bool {
                 match self {
-                    $($( Parameter::$variant => <$type as Value>::MANY_WORDS, )+)+
+                    $($( Setting::$variant => <$type as Value>::MANY_WORDS, )+)+
                 }
             }
         }
 
-        impl Config {
+        impl Configuration {
             /// Reads `words` as the value of `parameter`; leaves all as it was if they are none.
-            pub(super) fn assign(&mut self, parameter: Parameter, words: &[&[u8]]) -> Result<(), ValueError> {
+            pub(super) fn assign(&mut self, parameter: Setting, words: &[&[u8]]) -> Result<(), ValueError> {
                 match parameter {
-                    $($( Parameter::$variant => {
+                    $($( Setting::$variant => {
                         let value = <$type as Value>::parse(words);
                         $( let value = value.map_err(|error| error.within(&$range)); )?
                         let value = value?;
@@ -143,16 +145,16 @@ macro_rules! parameters {
             }
 
             /// The value of `parameter`, as CONFIG GET answers it.
-            pub(super) fn show(&self, parameter: Parameter) -> Vec<u8> {
+            pub(super) fn show(&self, parameter: Setting) -> Vec<u8> {
                 match parameter {
-                    $($( Parameter::$variant => Value::show(&self.$field), )+)+
+                    $($( Setting::$variant => Value::show(&self.$field), )+)+
                 }
             }
 
             /// The value of `parameter`, as a file holds it; `None` if no line at all says it best.
-            pub(super) fn write(&self, parameter: Parameter) -> Option<Vec<u8>> {
+            pub(super) fn write(&self, parameter: Setting) -> Option<Vec<u8>> {
                 match parameter {
-                    $($( Parameter::$variant => Value::write(&self.$field), )+)+
+                    $($( Setting::$variant => Value::write(&self.$field), )+)+
                 }
             }
         }

@@ -19,7 +19,7 @@ pub(super) fn start_dir() -> Directory {
 /// Files by their absolute path; the empty path is the standard input.
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-fn run(args: &[&str], files: &Files) -> Result<StartAction, ConfigError> {
+fn run(args: &[&str], files: &Files) -> Result<Invocation, ConfigError> {
     let mut read = |source: &Source| {
         let path = match source {
             Source::File(path) => path.as_path(),
@@ -27,25 +27,25 @@ fn run(args: &[&str], files: &Files) -> Result<StartAction, ConfigError> {
         };
         files.get(path).cloned().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such file"))
     };
-    load(args.iter().map(OsString::from), Path::new("/start"), &mut read)
+    parse(args.iter().map(OsString::from), Path::new("/start"), &mut read)
 }
 
-fn loaded(action: StartAction) -> Loaded {
+fn loaded(action: Invocation) -> Startup {
     match action {
-        StartAction::Run(loaded) => *loaded,
-        StartAction::Print(text) => panic!("printed {text}"),
+        Invocation::Run(loaded) => *loaded,
+        Invocation::Print(text) => panic!("printed {text}"),
     }
 }
 
-fn load_args(args: &[&str]) -> Result<Loaded, ConfigError> {
+fn load_args(args: &[&str]) -> Result<Startup, ConfigError> {
     run(args, &Files::new()).map(loaded)
 }
 
-fn load_bytes(text: &[u8]) -> Result<Loaded, ConfigError> {
+fn load_bytes(text: &[u8]) -> Result<Startup, ConfigError> {
     run(&["disque.conf"], &Files::from([("/start/disque.conf".into(), text.to_vec())])).map(loaded)
 }
 
-pub(super) fn load_text(text: &str) -> Result<Loaded, ConfigError> {
+pub(super) fn load_text(text: &str) -> Result<Startup, ConfigError> {
     load_bytes(text.as_bytes())
 }
 
@@ -65,13 +65,13 @@ mod lines {
     #[test]
     fn no_arguments_give_the_defaults_and_a_warning() {
         let loaded = load_args(&[]).unwrap();
-        assert_eq!(loaded.config, Config { dir: start_dir(), ..Config::default() });
+        assert_eq!(loaded.config, Configuration { dir: start_dir(), ..Configuration::default() });
         assert_eq!((loaded.file, loaded.warnings), (None, vec![Warning::NoConfigFile]));
     }
 
     #[test]
     fn the_engine_is_told_its_part() {
-        assert_eq!(Config::default().engine(), EngineSettings::default());
+        assert_eq!(Configuration::default().engine(), EngineSettings::default());
         let text = "port 7712\nmaxmemory 2gb\nmaxmemory-policy noeviction\ncluster-node-timeout 3000\n\
                     default-replicate-min 1";
         let expected = EngineSettings {
@@ -123,7 +123,7 @@ mod lines {
             client-output-buffer-limit normal 0 0 0\nhz 10\naof-rewrite-incremental-fsync yes\n";
         let loaded = load_text(text).unwrap();
         let pidfile = Some("/var/run/disque.pid".into());
-        assert_eq!(loaded.config, Config { dir: start_dir(), pidfile, ..Config::default() });
+        assert_eq!(loaded.config, Configuration { dir: start_dir(), pidfile, ..Configuration::default() });
         assert_eq!(loaded.warnings, []);
     }
 
@@ -253,9 +253,9 @@ mod includes {
         let loaded = loaded(run(&["main"], &files).unwrap());
         let config = &loaded.config;
         assert_eq!((config.port, config.timeout, config.maxclients), (2, Seconds(7), 3));
-        assert!(config.set_by_includes.contains(Parameter::Port));
-        assert!(config.set_by_includes.contains(Parameter::Timeout), "though overridden");
-        assert!(!config.set_by_includes.contains(Parameter::Dir));
+        assert!(config.set_by_includes.contains(Setting::Port));
+        assert!(config.set_by_includes.contains(Setting::Timeout), "though overridden");
+        assert!(!config.set_by_includes.contains(Setting::Dir));
         assert_eq!(loaded.file, Some("/start/main".into()));
     }
 
@@ -359,11 +359,11 @@ mod command_line {
     #[test]
     fn version_and_help_are_printed_as_first_arguments_only() {
         for args in [["-v"], ["--version"]] {
-            let Ok(StartAction::Print(text)) = run(&args, &Files::new()) else { panic!("{args:?}") };
+            let Ok(Invocation::Print(text)) = run(&args, &Files::new()) else { panic!("{args:?}") };
             assert!(text.starts_with("Disque server v="), "{text}");
         }
         for args in [["-h"], ["--help"]] {
-            let Ok(StartAction::Print(text)) = run(&args, &Files::new()) else { panic!("{args:?}") };
+            let Ok(Invocation::Print(text)) = run(&args, &Files::new()) else { panic!("{args:?}") };
             assert!(text.starts_with("Usage: disque-server [FILE | -]"), "{text}");
         }
         assert!(load_args(&["--port", "1", "--help"]).is_err());
@@ -373,7 +373,7 @@ mod command_line {
     fn arguments_need_not_be_text() {
         let args = [OsString::from("--requirepass"), OsString::from_vec(vec![0xff, 0xfe])];
         let mut read = |_: &Source| Ok(Vec::new());
-        let Ok(StartAction::Run(loaded)) = load(args, Path::new("/"), &mut read) else { panic!("runs") };
+        let Ok(Invocation::Run(loaded)) = parse(args, Path::new("/"), &mut read) else { panic!("runs") };
         assert_eq!(loaded.config.requirepass.bytes(), Some([0xff, 0xfe].as_slice()));
     }
 }
@@ -386,8 +386,8 @@ mod rewriting {
         rewrite(load_text(old).unwrap().config, old, changes)
     }
 
-    fn rewrite(mut config: Config, old: &str, changes: &[(&str, &str)]) -> String {
-        let mut changed = ParameterSet::default();
+    fn rewrite(mut config: Configuration, old: &str, changes: &[(&str, &str)]) -> String {
+        let mut changed = SettingSet::default();
         for (name, value) in changes {
             changed.insert(config.set(name.as_bytes(), value.as_bytes()).unwrap());
         }

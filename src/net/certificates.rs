@@ -14,11 +14,11 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion
 use super::bus::{LinkTls, NodeVerifier};
 use super::http::HttpTls;
 use super::server::Server;
-use crate::config::{Config, TlsAuthClients, TlsCluster, TlsProtocols};
+use crate::config::{Configuration, TlsAuthClients, TlsCluster, TlsProtocols};
 
 impl Server {
     /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
-    pub(super) fn load_certificates(&mut self, config: &Config) -> Result<(), String> {
+    pub(super) fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
         let clients = self.tls.is_some().then(|| for_clients(config, config.tls_auth_clients)).transpose()?;
         let http = config.tls_http.then(|| for_http(config)).transpose()?;
         let links = (config.tls_cluster != TlsCluster::No).then(|| for_links(config)).transpose()?;
@@ -41,7 +41,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// How clients are served, or what is wrong with the parameters.
-pub(super) fn for_clients(config: &Config, auth: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
+pub(super) fn for_clients(config: &Configuration, auth: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
     let own = identity(config)?;
     let verifier = if auth == TlsAuthClients::No {
         WebPkiClientVerifier::no_client_auth()
@@ -60,13 +60,13 @@ pub(super) fn for_clients(config: &Config, auth: TlsAuthClients) -> Result<Arc<S
 }
 
 /// Health checks have no certificates, so the handshake demands none; all other requests do.
-fn for_http(config: &Config) -> Result<HttpTls, String> {
+fn for_http(config: &Configuration) -> Result<HttpTls, String> {
     let needs_certificate = config.tls_auth_clients == TlsAuthClients::Yes;
     let auth = if needs_certificate { TlsAuthClients::Optional } else { config.tls_auth_clients };
     Ok(HttpTls { config: for_clients(config, auth)?, needs_certificate })
 }
 
-fn for_links(config: &Config) -> Result<LinkTls, String> {
+fn for_links(config: &Configuration) -> Result<LinkTls, String> {
     let (chain, key) = identity(config)?;
     let roots = authorities(&file(config, "tls-ca-cert-file for tls-cluster", &config.tls_ca_cert_file)?)?;
     let verifier = Arc::new(NodeVerifier { roots, algorithms: provider().signature_verification_algorithms });
@@ -84,7 +84,7 @@ fn for_links(config: &Config) -> Result<LinkTls, String> {
 /// The certificates that this node shows, and its key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn identity(config: &Config) -> Result<Identity, String> {
+fn identity(config: &Configuration) -> Result<Identity, String> {
     let chain = certificates("tls-cert-file", &file(config, "tls-cert-file", &config.tls_cert_file)?)?;
     let path = file(config, "tls-key-file", &config.tls_key_file)?;
     let key = PrivateKeyDer::from_pem_file(&path)
@@ -93,7 +93,7 @@ fn identity(config: &Config) -> Result<Identity, String> {
 }
 
 fn server_config(
-    config: &Config,
+    config: &Configuration,
     (chain, key): Identity,
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, String> {
@@ -104,7 +104,7 @@ fn server_config(
         .map_err(|error| format!("tls-cert-file and tls-key-file do not fit together: {error}"))
 }
 
-fn versions(config: &Config) -> Vec<&'static SupportedProtocolVersion> {
+fn versions(config: &Configuration) -> Vec<&'static SupportedProtocolVersion> {
     match config.tls_protocols {
         TlsProtocols::Both => vec![&TLS12, &TLS13],
         TlsProtocols::Only12 => vec![&TLS12],
@@ -112,7 +112,7 @@ fn versions(config: &Config) -> Vec<&'static SupportedProtocolVersion> {
     }
 }
 
-fn file(config: &Config, name: &str, path: &Option<PathBuf>) -> Result<PathBuf, String> {
+fn file(config: &Configuration, name: &str, path: &Option<PathBuf>) -> Result<PathBuf, String> {
     let path =
         path.as_ref().ok_or_else(|| format!("encrypted connections need {name}: a file in PEM format"))?;
     Ok(config.path_of(path))

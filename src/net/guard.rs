@@ -12,7 +12,7 @@ use super::process::memory_limit;
 use super::server::Server;
 use super::stream::Stream;
 use crate::acl::Verified;
-use crate::config::Config;
+use crate::config::Configuration;
 use crate::engine::ClientId;
 use crate::resp::ProtocolError;
 use crate::types::{Millis, UnixMillis};
@@ -40,7 +40,7 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    pub(super) fn new(config: &Config) -> Guard {
+    pub(super) fn new(config: &Configuration) -> Guard {
         Guard { guessers: VecDeque::new(), log: LogLimit::default(), budget: client_budget(config) }
     }
 
@@ -51,7 +51,7 @@ impl Guard {
 }
 
 /// What `maxmemory-clients` comes to.
-pub(super) fn client_budget(config: &Config) -> u64 {
+pub(super) fn client_budget(config: &Configuration) -> u64 {
     let whole = || match config.maxmemory.0 {
         0 => memory_limit(Path::new("/")).map_or(u64::MAX, |limit| limit.bytes),
         maxmemory => maxmemory,

@@ -54,7 +54,7 @@ use rand::rngs::SysRng;
 
 use crate::bus::NodesConf;
 use crate::command::{CommandTable, RenameError};
-use crate::config::{Config, Loaded, Problem, Warning};
+use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
 use crate::engine::{Engine, Seed};
 use crate::types::{Millis, NodeId, UnixMillis};
 use bus::{BusListener, Resolver};
@@ -125,11 +125,16 @@ fn setup<T>(what: impl Into<String>, result: io::Result<T>) -> Result<T, ServeEr
     result.map_err(|error| ServeError::Setup { what: what.into(), error })
 }
 
+/// [`run`], for a configuration that [`load`](crate::config::load) returned.
+pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
+    run(loaded.into())
+}
+
 /// Runs a server with this configuration until it is shut down.
 ///
 /// Installs the process-wide log and signal handlers, so it can be called once per process. The exit code is 0
 /// after a clean shutdown.
-pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
+pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     let mut config = loaded.config.clone();
     let commands = renamed_commands(&loaded)?;
     let start_dir = setup("cannot tell the current directory", std::env::current_dir())?;
@@ -152,16 +157,16 @@ pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
     server.open_audit_log().map_err(ServeError::Secret)?;
     server.start_users().map_err(ServeError::Secret)?;
     server.open_http();
-    run(server, &start_dir)
+    run_loop(server, &start_dir)
 }
 
-fn enter_dir(config: &Config) -> Result<(), ServeError> {
+fn enter_dir(config: &Configuration) -> Result<(), ServeError> {
     let dir = config.dir.path();
     let what = format!("cannot use the directory {} (make it, or choose another with --dir)", dir.display());
     setup(what, std::env::set_current_dir(dir))
 }
 
-fn open_log(config: &Config) -> Result<LogFile, ServeError> {
+fn open_log(config: &Configuration) -> Result<LogFile, ServeError> {
     let path = config.logfile.as_ref().map(|path| config.path_of(path));
     let shown = path.as_deref().unwrap_or(Path::new("")).display();
     let what =
@@ -169,7 +174,7 @@ fn open_log(config: &Config) -> Result<LogFile, ServeError> {
     setup(what, LogFile::install(path.as_deref(), config.loglevel, config.log_format))
 }
 
-fn renamed_commands(loaded: &Loaded) -> Result<CommandTable, ServeError> {
+fn renamed_commands(loaded: &Startup) -> Result<CommandTable, ServeError> {
     let mut commands = CommandTable::new();
     for renamed in &loaded.renamed_commands {
         commands
@@ -187,7 +192,7 @@ fn problem_of(error: RenameError) -> Problem {
 }
 
 /// Asks for as many descriptors as `maxclients` needs, and lowers `maxclients` to what is granted.
-fn grant_descriptors(config: &mut Config) {
+fn grant_descriptors(config: &mut Configuration) {
     match process::reserve_descriptors(config.maxclients) {
         Ok(granted) if granted >= config.maxclients => {}
         Ok(granted) => {
@@ -203,7 +208,7 @@ fn grant_descriptors(config: &mut Config) {
 }
 
 fn assemble(
-    config: Config,
+    config: Configuration,
     commands: CommandTable,
     log: LogFile,
     config_path: Option<PathBuf>,
@@ -271,7 +276,7 @@ fn assemble(
 }
 
 /// Refuses what leaves nothing to listen on, for clients or for the other nodes.
-fn check_places(config: &Config) -> Result<(), ServeError> {
+fn check_places(config: &Configuration) -> Result<(), ServeError> {
     if config.client_port() != 0 {
         return Ok(());
     }
@@ -284,7 +289,10 @@ fn check_places(config: &Config) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn open_listeners(config: &Config, tls: Option<&Rc<tls::Acceptor>>) -> Result<Vec<Listener>, ListenError> {
+fn open_listeners(
+    config: &Configuration,
+    tls: Option<&Rc<tls::Acceptor>>,
+) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     if config.port != 0 {
         let tcp = listener::open_tcp(config.bind.addresses(), config.port, backlog(config), Place::Tcp)?;
@@ -301,19 +309,23 @@ fn open_listeners(config: &Config, tls: Option<&Rc<tls::Acceptor>>) -> Result<Ve
 }
 
 /// Where the other nodes connect: at the addresses for clients, since one of them is what others know of this node.
-fn open_bus_listeners(config: &Config) -> Result<Vec<BusListener>, ListenError> {
+fn open_bus_listeners(config: &Configuration) -> Result<Vec<BusListener>, ListenError> {
     match config.bus_port() {
         Some(port) => listener::open_tcp(config.bind.addresses(), port, backlog(config), Place::Bus),
         None => Ok(Vec::new()),
     }
 }
 
-fn backlog(config: &Config) -> i32 {
+fn backlog(config: &Configuration) -> i32 {
     config.tcp_backlog.min(i32::MAX as u32) as i32
 }
 
 /// The thread that looks up `cluster-seeds`, if there are any.
-fn start_resolver(config: &Config, waker: &Arc<Waker>, now: UnixMillis) -> io::Result<Option<Resolver>> {
+fn start_resolver(
+    config: &Configuration,
+    waker: &Arc<Waker>,
+    now: UnixMillis,
+) -> io::Result<Option<Resolver>> {
     let seeds = config.cluster_seeds.seeds();
     if seeds.is_empty() {
         return Ok(None);
@@ -328,7 +340,7 @@ fn new_identity(random: &[u8; 40]) -> NodeId {
     NodeId::from_bytes(bytes)
 }
 
-fn run(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError> {
+fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError> {
     // Where they are now: `dir` may be changed while the server runs.
     let pidfile = server.config.pidfile.as_ref().map(|path| server.config.path_of(path));
     let unixsocket = server.config.unixsocket.as_ref().map(|path| server.config.path_of(path));

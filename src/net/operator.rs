@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::logging::LogFile;
 use crate::admin::{CommandStats, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
 use crate::command::{COMMANDS, CommandSpec, Flags};
-use crate::config::{Config, ParameterSet};
+use crate::config::{Configuration, SettingSet};
 use crate::types::{Args, UnixMillis};
 
 /// The books of one server.
@@ -21,7 +21,7 @@ pub(crate) struct Operator {
     pub(crate) unix_path: String,
     pub(crate) config_path: Option<std::path::PathBuf>,
     /// What was changed since the start, and CONFIG REWRITE is to write.
-    pub(crate) changed: ParameterSet,
+    pub(crate) changed: SettingSet,
     pub(crate) used_memory_peak: u64,
     /// Whether there is a password.
     pub(crate) needs_password: bool,
@@ -53,7 +53,7 @@ const SHORT_COMMAND_US: u64 = 1000;
 const SHORT_COMMAND_ARGS: usize = 16;
 
 impl Operator {
-    pub(crate) fn new(config: &Config, now: UnixMillis, log: LogFile, run_id: String) -> Operator {
+    pub(crate) fn new(config: &Configuration, now: UnixMillis, log: LogFile, run_id: String) -> Operator {
         let mut operator = Operator {
             stats: CommandStats::new(COMMANDS.len()),
             traffic: Traffic::new(now),
@@ -65,7 +65,7 @@ impl Operator {
             started: now,
             unix_path: config.unixsocket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
             config_path: None,
-            changed: ParameterSet::default(),
+            changed: SettingSet::default(),
             used_memory_peak: 0,
             needs_password: false,
             has_users: false,
@@ -78,7 +78,7 @@ impl Operator {
     }
 
     /// Takes over the thresholds, and whether there is a password.
-    pub(crate) fn configure(&mut self, config: &Config) {
+    pub(crate) fn configure(&mut self, config: &Configuration) {
         self.slowlog.set_threshold(slowlog_threshold(config));
         self.slowlog.set_max_len(config.slowlog_max_len as usize);
         self.latency.set_threshold(config.latency_monitor_threshold.0);
@@ -149,6 +149,6 @@ impl Operator {
 }
 
 /// The threshold of the slow log in microseconds, negative for none.
-fn slowlog_threshold(config: &Config) -> i64 {
+fn slowlog_threshold(config: &Configuration) -> i64 {
     config.slowlog_log_slower_than.0.map_or(-1, |micros| i64::try_from(micros).unwrap_or(i64::MAX))
 }

@@ -10,17 +10,17 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::process::os_text;
 use super::server::Server;
-use crate::config::{Config, Parameter};
+use crate::config::{Configuration, Setting};
 
 /// The secrets, the variables that may hold them, and what they must be like.
-const SECRETS: [(Parameter, &str, &str); 2] = [
-    (Parameter::RequirePass, "DISQUE_REQUIREPASS", PASSWORD),
-    (Parameter::ClusterSecret, "DISQUE_CLUSTER_SECRET", "one or two secrets of 16 to 512 characters"),
+const SECRETS: [(Setting, &str, &str); 2] = [
+    (Setting::RequirePass, "DISQUE_REQUIREPASS", PASSWORD),
+    (Setting::ClusterSecret, "DISQUE_CLUSTER_SECRET", "one or two secrets of 16 to 512 characters"),
 ];
 const PASSWORD: &str = "a password of 1 to 512 bytes";
 
 /// Takes the secrets of the environment and of `requirepass-file`, and keeps them out of core dumps.
-pub(super) fn take(config: &mut Config) -> Result<(), String> {
+pub(super) fn take(config: &mut Configuration) -> Result<(), String> {
     if !config.core_dumps {
         forbid_core_dumps();
     }
@@ -39,7 +39,7 @@ pub(super) fn take(config: &mut Config) -> Result<(), String> {
     read_password(config)
 }
 
-fn is_on_command_line(parameter: Parameter) -> bool {
+fn is_on_command_line(parameter: Setting) -> bool {
     let option = format!("--{}", parameter.name());
     std::env::args_os().any(|word| {
         word.to_string_lossy().split(['=', ' ']).next().is_some_and(|name| name.eq_ignore_ascii_case(&option))
@@ -47,14 +47,14 @@ fn is_on_command_line(parameter: Parameter) -> bool {
 }
 
 /// False if the value is none. An empty one is a secret that did not arrive, and must not open the server.
-fn set(config: &mut Config, parameter: Parameter, value: &[u8]) -> bool {
+fn set(config: &mut Configuration, parameter: Setting, value: &[u8]) -> bool {
     !value.is_empty() && config.set(parameter.name().as_bytes(), value).is_ok()
 }
 
-fn read_password(config: &mut Config) -> Result<(), String> {
+fn read_password(config: &mut Configuration) -> Result<(), String> {
     let Some(path) = config.requirepass_file.as_ref().map(|path| config.path_of(path)) else { return Ok(()) };
     let why = match std::fs::read(&path) {
-        Ok(text) if set(config, Parameter::RequirePass, text.trim_ascii_end()) => return Ok(()),
+        Ok(text) if set(config, Setting::RequirePass, text.trim_ascii_end()) => return Ok(()),
         Ok(_) => format!("must hold {PASSWORD}"),
         Err(error) => os_text(&error),
     };

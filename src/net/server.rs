@@ -31,7 +31,7 @@ use super::tls::Acceptor;
 use super::tokens::{self, Source};
 use crate::acl::Users;
 use crate::command::CommandTable;
-use crate::config::Config;
+use crate::config::Configuration;
 use crate::engine::{Control, Effect, Effects, Engine, Input, Reply};
 use crate::types::{Millis, UnixMillis};
 
@@ -48,7 +48,7 @@ pub(crate) struct Server {
     pub(super) effects: Effects,
     pub(super) clients: Clients,
     pub(super) bus: Bus,
-    pub(super) config: Config,
+    pub(super) config: Configuration,
     pub(super) commands: CommandTable,
     pub(super) nodes_file: NodesFile,
     pub(super) operator: Operator,
@@ -116,7 +116,7 @@ pub(crate) struct Parts {
     pub(crate) signals: Signals,
     pub(crate) clock: Clock,
     pub(crate) engine: Engine,
-    pub(crate) config: Config,
+    pub(crate) config: Configuration,
     pub(crate) commands: CommandTable,
     pub(crate) nodes_file: NodesFile,
     pub(crate) operator: Operator,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use disque::config::{self, StartAction};
+use disque::config;
 
 use crate::pages;
 
@@ -27,9 +27,9 @@ fn listed(text: &str) -> Vec<String> {
 /// Whether the server would start with these arguments.
 fn judge(words: &[String]) -> Result<(), String> {
     let words = words.iter().map(|word| word.replace("$(POD_IP)", "10.0.0.5"));
-    let outcome = config::load(words.map(Into::into), Path::new("/"), &mut config::read_source);
+    let outcome = config::parse(words.map(Into::into), Path::new("/"), &mut config::read_source);
     match outcome {
-        Ok(StartAction::Run(_) | StartAction::Print(_)) => Ok(()),
+        Ok(_) => Ok(()),
         Err(error) => Err(error.to_string()),
     }
 }

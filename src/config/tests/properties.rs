@@ -3,8 +3,8 @@
 use super::*;
 
 /// Any value that the parameter takes, as a file holds it.
-fn value(parameter: Parameter) -> BoxedStrategy<String> {
-    use Parameter as P;
+fn value(parameter: Setting) -> BoxedStrategy<String> {
+    use Setting as P;
     let yes_no = || prop_oneof![Just("yes"), Just("No")].prop_map(String::from).boxed();
     let number = |range: std::ops::Range<u32>| range.prop_map(|n| n.to_string()).boxed();
     let quoted = |pattern: &str| {
@@ -88,10 +88,10 @@ fn size() -> impl Strategy<Value = String> {
 }
 
 fn line() -> impl Strategy<Value = String> {
-    line_of(Parameter::ALL)
+    line_of(Setting::ALL)
 }
 
-fn line_of(parameters: &'static [Parameter]) -> impl Strategy<Value = String> {
+fn line_of(parameters: &'static [Setting]) -> impl Strategy<Value = String> {
     let assignment = prop::sample::select(parameters)
         .prop_flat_map(|parameter| value(parameter).prop_map(move |value| (parameter, value)))
         .prop_map(|(parameter, value)| format!("{} {value}", parameter.name()));
@@ -103,7 +103,7 @@ fn line_of(parameters: &'static [Parameter]) -> impl Strategy<Value = String> {
 }
 
 /// Few, so that they meet each other; among them those that can be unset.
-const FEW: &[Parameter] = &[Parameter::Bind, Parameter::RequirePass, Parameter::Dir, Parameter::Hz];
+const FEW: &[Setting] = &[Setting::Bind, Setting::RequirePass, Setting::Dir, Setting::Hz];
 
 proptest! {
     #[test]
@@ -113,7 +113,7 @@ proptest! {
         let config = load_text(&lines.join("\n")).expect("the lines are valid").config;
         let mut by_show = config.clone();
         let mut by_write = config.clone();
-        for parameter in Parameter::ALL {
+        for parameter in Setting::ALL {
             let shown = config.show(*parameter);
             if parameter.change() == Change::AtRunTime {
                 prop_assert_eq!(by_show.set(parameter.name().as_bytes(), &shown), Ok(*parameter));
@@ -138,8 +138,8 @@ proptest! {
         let mut files = files(&[("/start/main", &main), ("/inc", &included.join("\n"))]);
         let mut config = loaded(run(&["main"], &files).expect("the lines are valid")).config;
         let wanted = load_text(&wanted.join("\n")).expect("the lines are valid").config;
-        let mut changed = ParameterSet::default();
-        for parameter in Parameter::ALL.iter().filter(|parameter| parameter.change() == Change::AtRunTime) {
+        let mut changed = SettingSet::default();
+        for parameter in Setting::ALL.iter().filter(|parameter| parameter.change() == Change::AtRunTime) {
             if config.show(*parameter) != wanted.show(*parameter) {
                 prop_assert!(config.set(parameter.name().as_bytes(), &wanted.show(*parameter)).is_ok());
                 changed.insert(*parameter);
@@ -149,7 +149,7 @@ proptest! {
         prop_assert_eq!(&config.rewrite(&text, changed), &text);
         files.insert("/start/main".into(), text);
         let again = loaded(run(&["main"], &files).expect("what is written loads")).config;
-        for parameter in Parameter::ALL {
+        for parameter in Setting::ALL {
             prop_assert_eq!(config.show(*parameter), again.show(*parameter), "{:?}", parameter);
         }
     }
@@ -159,7 +159,7 @@ proptest! {
         if let Err(error) = load_bytes(&text) {
             let _ = error.to_string();
         }
-        let _ = Config::default().rewrite(&text, ParameterSet::default());
+        let _ = Configuration::default().rewrite(&text, SettingSet::default());
     }
 
     #[test]
@@ -176,10 +176,10 @@ proptest! {
 
     #[test]
     fn any_set_works_or_changes_nothing(index: prop::sample::Index, value: Vec<u8>) {
-        let parameter = Parameter::ALL[index.index(Parameter::ALL.len())];
-        let mut config = Config::default();
+        let parameter = Setting::ALL[index.index(Setting::ALL.len())];
+        let mut config = Configuration::default();
         if config.set(parameter.name().as_bytes(), &value).is_err() {
-            prop_assert_eq!(config, Config::default());
+            prop_assert_eq!(config, Configuration::default());
         }
     }
 }

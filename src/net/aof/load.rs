@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::{AofError, OpenFile, lock, origin, place, policy, unloaded};
 use crate::admin::Loading;
 use crate::aof::{LoadError, Loader, Record, Step};
-use crate::config::{Config, Parameter};
+use crate::config::{Configuration, Setting};
 use crate::disk::{Lock, OsFiles};
 use crate::engine::{Control, Input, Persistence, Requeueing};
 use crate::net::server::Server;
@@ -33,7 +33,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// Finds the files that a configuration asks for; `None` if none are to be loaded.
-    pub(crate) fn open(config: &Config, now: UnixMillis) -> Result<Option<Load>, AofError> {
+    pub(crate) fn open(config: &Configuration, now: UnixMillis) -> Result<Option<Load>, AofError> {
         if !config.appendonly && !config.aof_enqueue_jobs_once {
             unloaded::warn_of_unloaded(config);
             return Ok(None);
@@ -171,7 +171,7 @@ impl Server {
             return;
         }
         self.config.aof_enqueue_jobs_once = false;
-        self.operator.changed.insert(Parameter::AofEnqueueJobsOnce);
+        self.operator.changed.insert(Setting::AofEnqueueJobsOnce);
         if self.operator.config_path.is_some()
             && let Err(error) = self.config_rewrite()
         {

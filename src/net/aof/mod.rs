@@ -25,7 +25,7 @@ use crate::admin::{AofDetails, AofFacts, AofState};
 use crate::aof::{
     Chain, Failure, FileLayer as _, Journal, LoadError, Names, Origin, Ready, Rewriter, Seq, SyncPolicy,
 };
-use crate::config::{Config, Fsync};
+use crate::config::{Configuration, Fsync};
 use crate::disk::{Disk, Lock, LockError, OsFiles};
 use crate::types::{NodeId, UnixMillis};
 pub(in crate::net) use control::Purpose;
@@ -105,7 +105,7 @@ impl fmt::Display for AofError {
 impl std::error::Error for AofError {}
 
 /// Names and directory of the files that a configuration asks for.
-pub(super) fn place(config: &Config) -> Result<(OsFiles, Names), AofError> {
+pub(super) fn place(config: &Configuration) -> Result<(OsFiles, Names), AofError> {
     let name = config.appendfilename.path().to_string_lossy().into_owned();
     let dir = config.path_of(Path::new("."));
     Ok((OsFiles::new(&dir).map_err(AofError::Io)?, Names::new(&name)))
@@ -169,7 +169,7 @@ impl OpenFile {
 
     /// Makes a file beside existing ones, and asks for a rewrite, since none of the files has the jobs of this process.
     pub(super) fn turn_on(
-        config: &Config,
+        config: &Configuration,
         node: NodeId,
         now: UnixMillis,
         waker: &Arc<Waker>,

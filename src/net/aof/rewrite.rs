@@ -6,7 +6,7 @@ use super::control::Purpose;
 use super::{OpenFile, origin};
 use crate::admin::AofFacts;
 use crate::aof::{BaseFrames, Failure, HEADER_LEN};
-use crate::config::Config;
+use crate::config::Configuration;
 use crate::disk::Event;
 use crate::engine::Walk;
 use crate::net::server::Server;
@@ -102,7 +102,7 @@ impl Rewrites {
     }
 
     /// Grown enough since the last time.
-    fn is_due(&self, size: u64, config: &Config) -> bool {
+    fn is_due(&self, size: u64, config: &Configuration) -> bool {
         let percentage = u64::from(config.auto_aof_rewrite_percentage);
         let grown = size.saturating_mul(100) / self.base_size.max(1);
         percentage > 0 && size > config.auto_aof_rewrite_min_size.0 && grown >= 100 + percentage
@@ -125,7 +125,7 @@ impl Rewrite {
 
 impl OpenFile {
     /// Begins a rewrite if one is wanted or due, and possible.
-    fn consider_rewrite(&mut self, config: &Config, node: crate::types::NodeId, now: UnixMillis) {
+    fn consider_rewrite(&mut self, config: &Configuration, node: crate::types::NodeId, now: UnixMillis) {
         let size = self.size();
         let rewrites = &mut self.rewrites;
         // Until one that runs is finished the old files count too, and would ask for another one.

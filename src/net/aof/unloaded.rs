@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::{AofError, place};
 use crate::aof::{FileLayer as _, HEADER_LEN, Names};
-use crate::config::Config;
+use crate::config::Configuration;
 use crate::disk::OsFiles;
 use crate::net::server::Server;
 use crate::types::UnixMillis;
@@ -28,7 +28,7 @@ fn records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
 
 /// Warns if jobs of an earlier run lie in the directory and are not loaded. Whatever is wrong with the directory shows when
 /// the file is turned on.
-pub(super) fn warn_of_unloaded(config: &Config) {
+pub(super) fn warn_of_unloaded(config: &Configuration) {
     let Ok((mut files, names)) = place(config) else { return };
     let bytes: u64 = records(&mut files, &names).unwrap_or_default().iter().map(|(_, size)| size).sum();
     if bytes > 0 && !config.appendonly {

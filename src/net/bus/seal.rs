@@ -10,7 +10,7 @@ use rand::rngs::SysRng;
 use super::Bus;
 use super::link::Link;
 use crate::bus::{Admitted, BusError, ClusterMark, ClusterSecrets, FrameWriter, LinkNonce, Session};
-use crate::config::{ClusterAuth, ClusterSecret, Config, ValueError};
+use crate::config::{ClusterAuth, ClusterSecret, Configuration, ValueError};
 use crate::engine::{Control, Input};
 use crate::net::server::Server;
 
@@ -43,7 +43,7 @@ fn nonce() -> LinkNonce {
 }
 
 /// The secret that holds: that of the file, if one is named.
-fn secret_of(config: &Config) -> Result<ClusterSecret, String> {
+fn secret_of(config: &Configuration) -> Result<ClusterSecret, String> {
     let Some(path) = &config.cluster_secret_file else { return Ok(config.cluster_secret.clone()) };
     let path = config.path_of(path);
     read_secret(&path).map_err(|reason| format!("cluster-secret-file {}: {reason}", path.display()))
@@ -105,7 +105,7 @@ impl Bus {
 
 impl Server {
     /// Marks and seals links as this configuration wants it; what is wrong with the file that holds the secret, if something is.
-    pub(in crate::net) fn seal_links(&mut self, config: &Config) -> Result<(), String> {
+    pub(in crate::net) fn seal_links(&mut self, config: &Configuration) -> Result<(), String> {
         let secret = secret_of(config)?;
         self.bus.mark = ClusterMark::of(config.cluster_name.bytes());
         self.bus.links.values_mut().for_each(|link| link.output.set_mark(self.bus.mark));

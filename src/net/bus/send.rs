@@ -6,7 +6,7 @@ use super::link::{self, Side};
 use super::{Bus, Opening};
 use crate::admin::Cut;
 use crate::bus::{Features, Header, Message, Notice};
-use crate::config::Config;
+use crate::config::Configuration;
 use crate::engine::{LinkId, SendTo};
 use crate::net::log_limit::Said;
 use crate::net::server::Server;
@@ -22,7 +22,7 @@ const MAX_PEER_OUTPUT: usize = 1024 * 1024;
 #[derive(Clone, Copy)]
 pub(in crate::net) struct Carrier<'a> {
     pub(in crate::net) registry: &'a Registry,
-    pub(in crate::net) config: &'a Config,
+    pub(in crate::net) config: &'a Configuration,
     pub(in crate::net) now: UnixMillis,
 }
 
@@ -150,7 +150,7 @@ fn is_urgent(message: &Message<'_>) -> bool {
     !matches!(message, Message::Notice { notice: Notice::GotAck { .. } | Notice::DelJob, .. })
 }
 
-fn output_limit(side: &Side, config: &Config) -> usize {
+fn output_limit(side: &Side, config: &Configuration) -> usize {
     let configured = config.cluster_link_sendbuf_limit.0;
     match side {
         Side::Peer { .. } => MAX_PEER_OUTPUT,

@@ -8,7 +8,7 @@ use mio::{Events, Poll};
 
 use super::*;
 use crate::bus::{FrameReader, Header, MAX_FRAME_LEN, Message, decode};
-use crate::config::{ByteSize, Config};
+use crate::config::{ByteSize, Configuration};
 use crate::engine::SendTo;
 use crate::net::tokens::{Source, source};
 use crate::types::NodeId;
@@ -19,12 +19,12 @@ const PATIENCE: Duration = Duration::from_secs(20);
 struct Shell {
     bus: Bus,
     poll: Poll,
-    config: Config,
+    config: Configuration,
 }
 
 impl Shell {
     fn new() -> Shell {
-        Shell { bus: Bus::new(NOW), poll: Poll::new().unwrap(), config: Config::default() }
+        Shell { bus: Bus::new(NOW), poll: Poll::new().unwrap(), config: Configuration::default() }
     }
 
     fn open(&mut self, id: u64, address: SocketAddr) {

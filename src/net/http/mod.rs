@@ -40,7 +40,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::listener::{self, ListenError, Place};
 use crate::acl::Users;
-use crate::config::Config;
+use crate::config::Configuration;
 use caller::Door;
 use channel::Channel;
 pub(super) use channel::HttpTls;
@@ -88,7 +88,7 @@ struct Settings {
 }
 
 impl Settings {
-    fn of(config: &Config, users: &Users) -> Settings {
+    fn of(config: &Configuration, users: &Users) -> Settings {
         Settings {
             door: Arc::new(Door {
                 users: users.clone(),
@@ -102,7 +102,7 @@ impl Settings {
 }
 
 /// Opens the port, if there is to be one, and starts to serve it. The threads end with the process.
-pub(crate) fn start(config: &Config, waker: &Arc<Waker>) -> Result<Option<Desk>, ListenError> {
+pub(crate) fn start(config: &Configuration, waker: &Arc<Waker>) -> Result<Option<Desk>, ListenError> {
     if config.http_port == 0 {
         return Ok(None);
     }

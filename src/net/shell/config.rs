@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::config::{Config, Parameter, ParameterSet, SetError};
+use crate::config::{Configuration, SetError, Setting, SettingSet};
 use crate::engine::{Control, Input};
 use crate::net::aof::Purpose;
 use crate::net::durable;
@@ -14,17 +14,17 @@ use crate::resp::Value;
 use crate::types::Args;
 
 /// Parameters that only mean something together: a key without its certificate is none.
-const TLS: [Parameter; 7] = [
-    Parameter::TlsCluster,
-    Parameter::TlsHttp,
-    Parameter::TlsCertFile,
-    Parameter::TlsKeyFile,
-    Parameter::TlsCaCertFile,
-    Parameter::TlsAuthClients,
-    Parameter::TlsProtocols,
+const TLS: [Setting; 7] = [
+    Setting::TlsCluster,
+    Setting::TlsHttp,
+    Setting::TlsCertFile,
+    Setting::TlsKeyFile,
+    Setting::TlsCaCertFile,
+    Setting::TlsAuthClients,
+    Setting::TlsProtocols,
 ];
-const SEAL: [Parameter; 4] =
-    [Parameter::ClusterName, Parameter::ClusterSecret, Parameter::ClusterSecretFile, Parameter::ClusterAuth];
+const SEAL: [Setting; 4] =
+    [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
 
 impl Server {
     pub(super) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
@@ -62,11 +62,11 @@ impl Server {
     /// was. The system may refuse the second of two changes after the first: then the first holds.
     fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
         let mut changed = self.config.clone();
-        let mut parameters = ParameterSet::default();
+        let mut parameters = SettingSet::default();
         for [name, value] in pairs {
             parameters.insert(changed.set(name, value)?);
         }
-        let concerned = |those: &[Parameter]| those.iter().any(|one| parameters.contains(*one));
+        let concerned = |those: &[Setting]| those.iter().any(|one| parameters.contains(*one));
         if concerned(&TLS) {
             self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
         }
@@ -86,11 +86,11 @@ impl Server {
         self.operator.changed.insert(parameter);
         self.operator.configure(&self.config);
         self.guard.budget = client_budget(&self.config);
-        if parameter == Parameter::MaxMemory {
+        if parameter == Setting::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }
         self.configure_http();
-        if parameter == Parameter::RequirePass && self.operator.has_users {
+        if parameter == Setting::RequirePass && self.operator.has_users {
             self.rights_changed(&self.users.default_user().clone());
         }
         self.change_sync_policy();
@@ -102,17 +102,17 @@ impl Server {
     }
 
     /// The changes that the system may refuse.
-    fn try_apply(&mut self, parameter: Parameter, changed: &Config) -> Result<(), SetError> {
+    fn try_apply(&mut self, parameter: Setting, changed: &Configuration) -> Result<(), SetError> {
         match parameter {
-            Parameter::Dir => std::env::set_current_dir(changed.dir.path())
+            Setting::Dir => std::env::set_current_dir(changed.dir.path())
                 .map_err(|error| SetError::ChangingDirectory { reason: os_text(&error) }),
-            Parameter::MaxClients => match process::reserve_descriptors(changed.maxclients) {
+            Setting::MaxClients => match process::reserve_descriptors(changed.maxclients) {
                 Ok(granted) if granted >= changed.maxclients => Ok(()),
                 Ok(possible) => Err(SetError::TooManyClients { possible }),
                 Err(_) => Err(SetError::TooManyClients { possible: self.config.maxclients }),
             },
-            Parameter::AppendOnly => self.switch_file(changed),
-            Parameter::LogLevel => {
+            Setting::AppendOnly => self.switch_file(changed),
+            Setting::LogLevel => {
                 self.operator.log.set_level(changed.loglevel);
                 Ok(())
             }
@@ -120,7 +120,7 @@ impl Server {
         }
     }
 
-    fn switch_file(&mut self, changed: &Config) -> Result<(), SetError> {
+    fn switch_file(&mut self, changed: &Configuration) -> Result<(), SetError> {
         if !changed.appendonly {
             self.turn_off_file();
             return Ok(());

@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 
 use disque::config::{
-    Change, Config, ConfigError, Loaded, Parameter, ParameterSet, Source, StartAction, load,
+    Change, ConfigError, Configuration, Invocation, Setting, SettingSet, Source, Startup, parse,
 };
 
 /// The line that parts the main file from the included one.
@@ -41,12 +41,16 @@ pub(super) fn run(data: &[u8]) {
         Err(error) => assert!(!error.to_string().is_empty()),
     }
     // The file may have been edited since it was loaded, to whatever.
-    let text = Config::default().rewrite(main, all());
-    assert_eq!(Config::default().rewrite(&text, all()), text, "a file that was written stays as it is");
+    let text = Configuration::default().rewrite(main, all());
+    assert_eq!(
+        Configuration::default().rewrite(&text, all()),
+        text,
+        "a file that was written stays as it is"
+    );
 }
 
 pub(super) fn words() -> Vec<Vec<u8>> {
-    let names = Parameter::ALL
+    let names = Setting::ALL
         .iter()
         .flat_map(|parameter| [format!("\n{} ", parameter.name()), format!("\n--{}\n", parameter.name())]);
     let others = [
@@ -80,9 +84,9 @@ pub(super) fn words() -> Vec<Vec<u8>> {
     names.chain(others.map(str::to_owned)).map(String::into_bytes).collect()
 }
 
-fn all() -> ParameterSet {
-    let mut all = ParameterSet::default();
-    Parameter::ALL.iter().for_each(|parameter| all.insert(*parameter));
+fn all() -> SettingSet {
+    let mut all = SettingSet::default();
+    Setting::ALL.iter().for_each(|parameter| all.insert(*parameter));
     all
 }
 
@@ -94,18 +98,19 @@ fn halves(data: &[u8]) -> (&[u8], &[u8]) {
 }
 
 /// Loads with these arguments; `None` if the server would only print something.
-fn load_args(args: Vec<OsString>, main: &[u8], included: &[u8]) -> Option<Result<Loaded, ConfigError>> {
+fn load_args(args: Vec<OsString>, main: &[u8], included: &[u8]) -> Option<Result<Startup, ConfigError>> {
     let mut read = |source: &Source| match source {
         Source::File(path) if path == Path::new(MAIN) => Ok(main.to_vec()),
         Source::File(_) if included.len() <= MAX_INCLUDED => Ok(included.to_vec()),
         _ => Err(io::Error::new(io::ErrorKind::NotFound, "no such file")),
     };
-    match load(args, Path::new("/start"), &mut read) {
-        Ok(StartAction::Run(loaded)) => Some(Ok(*loaded)),
-        Ok(StartAction::Print(text)) => {
+    match parse(args, Path::new("/start"), &mut read) {
+        Ok(Invocation::Run(loaded)) => Some(Ok(*loaded)),
+        Ok(Invocation::Print(text)) => {
             assert!(!text.is_empty());
             None
         }
+        Ok(other) => panic!("{other:?} is not covered"),
         Err(error) => {
             assert!(!error.to_string().is_empty());
             Some(Err(error))
@@ -113,11 +118,11 @@ fn load_args(args: Vec<OsString>, main: &[u8], included: &[u8]) -> Option<Result
     }
 }
 
-fn load_file(main: &[u8], included: &[u8]) -> Result<Loaded, ConfigError> {
+fn load_file(main: &[u8], included: &[u8]) -> Result<Startup, ConfigError> {
     load_args(vec![MAIN.into()], main, included).expect("a file does not ask for the version")
 }
 
-fn rewritten_text_loads_to_the_same(loaded: &Loaded, main: &[u8], included: &[u8]) {
+fn rewritten_text_loads_to_the_same(loaded: &Startup, main: &[u8], included: &[u8]) {
     loaded.warnings.iter().for_each(|warning| assert!(!warning.to_string().is_empty()));
     let text = loaded.config.rewrite(main, all());
     let again = match load_file(&text, included) {
@@ -126,7 +131,7 @@ fn rewritten_text_loads_to_the_same(loaded: &Loaded, main: &[u8], included: &[u8
     };
     assert_eq!(again.config, loaded.config, "written: {}", text.escape_ascii());
     if !main.is_empty() {
-        let renamed = |loaded: &Loaded| -> Vec<_> {
+        let renamed = |loaded: &Startup| -> Vec<_> {
             loaded.renamed_commands.iter().map(|renamed| (renamed.from.clone(), renamed.to.clone())).collect()
         };
         assert_eq!(renamed(&again), renamed(loaded));
@@ -137,9 +142,9 @@ fn rewritten_text_loads_to_the_same(loaded: &Loaded, main: &[u8], included: &[u8
     );
 }
 
-fn what_is_told_can_be_set(config: &Config) {
+fn what_is_told_can_be_set(config: &Configuration) {
     let mut set = config.clone();
-    for parameter in Parameter::ALL.iter().filter(|parameter| parameter.change() == Change::AtRunTime) {
+    for parameter in Setting::ALL.iter().filter(|parameter| parameter.change() == Change::AtRunTime) {
         let told = config.get(parameter.name().as_bytes());
         let [(name, value)] = told.as_slice() else { panic!("{} is told once", parameter.name()) };
         assert_eq!(set.set(name.as_bytes(), value), Ok(*parameter), "{name} {}", value.escape_ascii());
