@@ -40,6 +40,7 @@ impl Endpoint {
         let trust = Trust {
             authorities: options.cacert.clone(),
             identity: options.cert.clone().zip(options.key.clone()),
+            ..Trust::default()
         };
         let encrypts = url.is_some_and(|url| url.is_encrypted) || trust != Trust::default();
         let tls = encrypts.then(|| trust.config().map(Arc::new)).transpose()?;

@@ -213,7 +213,7 @@ impl Options {
         let identity = self.cert.clone().zip(self.key.clone());
         let wanted = self.tls || self.cacert.is_some() || identity.is_some();
         let wanted = wanted || self.url.as_ref().is_some_and(|url| url.is_encrypted);
-        wanted.then(|| Trust { authorities: self.cacert.clone(), identity })
+        wanted.then(|| Trust { authorities: self.cacert.clone(), identity, ..Trust::default() })
     }
 
     /// Whether the server to connect to was chosen, not left to the default.

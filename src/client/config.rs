@@ -13,6 +13,7 @@ use super::url::{ServerUrl, without_secrets};
 /// From a text: URLs or `host:port`, with commas between them, such as `disque://:secret@a,b:7712`. A password counts
 /// for all nodes, since the others of a cluster become known by address only; the first one given is taken. A comma
 /// in a password is written `%2C`. With `disques://` connections are encrypted, those with all nodes.
+/// A node that is announced by IP address may present a certificate for the host name of any of these addresses.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub(super) seeds: Vec<Address>,
@@ -106,7 +107,7 @@ impl Config {
             address,
             credentials: self.credentials.clone(),
             protocol: Protocol::Resp2,
-            tls: self.tls.clone(),
+            tls: self.tls.clone().map(|trust| trust.with_seeds(&self.seeds)),
             timeout: Some(self.connect_timeout),
         }
     }

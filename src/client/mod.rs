@@ -36,6 +36,8 @@ mod jobs;
 mod nodes;
 mod pool;
 mod renewal;
+#[cfg(feature = "tls")]
+mod seed_names;
 pub(crate) mod session;
 #[cfg(feature = "tls")]
 mod tls;

@@ -32,6 +32,20 @@ pub(crate) struct Trust {
     pub(crate) authorities: Option<PathBuf>,
     /// The files with the certificate of this client and with its key.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
+    /// The host names that the user configured. A node that is dialed by IP address may present a certificate for one
+    /// of them, because nodes announce IP addresses by default and many certificates carry only DNS names.
+    pub(crate) seed_names: Vec<String>,
+}
+
+impl Trust {
+    /// Adds the host names among these addresses to [`Trust::seed_names`].
+    pub(crate) fn with_seeds<'a>(mut self, seeds: impl IntoIterator<Item = &'a Address>) -> Trust {
+        self.seed_names.extend(seeds.into_iter().filter_map(|seed| match seed {
+            Address::Tcp { host, .. } if host.parse::<IpAddr>().is_err() => Some(host.clone()),
+            _ => None,
+        }));
+        self
+    }
 }
 
 /// Which protocol to speak.

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::seed_names::SeedNameVerifier;
 use super::session::Trust;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
@@ -120,7 +121,8 @@ impl Trust {
     pub(crate) fn config(&self) -> io::Result<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(Trust::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-        let builder = builder.with_root_certificates(self.roots()?);
+        let verifier = SeedNameVerifier::new(self.roots()?, Trust::provider(), &self.seed_names)?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let Some((certificate, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let key_read = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, error))?;
         builder.with_client_auth_cert(certificates(certificate)?, key_read).map_err(io::Error::other)

@@ -28,6 +28,7 @@ mod cli_cluster;
 mod cli_live;
 mod cli_trouble;
 mod client;
+mod client_tls;
 mod clients;
 mod cluster;
 mod crowd;
