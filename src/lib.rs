@@ -1,6 +1,6 @@
 //! disque: a distributed, in-memory job queue server that speaks the Redis protocol.
 //!
-//! The map of the rooms, from the bottom up; ARCHITECTURE.md tells what each owes the others.
+//! The modules, from the bottom up; ARCHITECTURE.md describes their dependencies.
 //!
 //! * [`types`]: leaf vocabulary: IDs, times, bodies, arguments, limits.
 //! * [`resp`]: bytes to client protocol values and back, incremental.
@@ -60,8 +60,8 @@ pub mod types;
 mod documents {
     #[doc = include_str!("../README.md")]
     struct Readme;
-    #[doc = include_str!("../docs/manual/clients.md")]
+    #[doc = include_str!("../docs/guides/clients.md")]
     struct Clients;
-    #[doc = include_str!("../docs/manual/workers.md")]
+    #[doc = include_str!("../docs/guides/workers.md")]
     struct Workers;
 }

@@ -11,11 +11,9 @@ use super::peer::Peer;
 use crate::client::url::{ServerUrl, UrlParser};
 
 const AFTER_HELP: &str = "\
-An operation is one ping, add, get or acknowledgement; a cycle of one job is three. The processor time is that of \
-the server process, counted by the system in hundredths of a second, so runs must be long enough. The latencies \
-are those of requests that wait for their whole window, except with 'latency', where they count from the time at \
-which a job was to be added until a consumer has it. Memory is measured best on a server that was just started: \
-what it has freed before, it uses again before it grows.
+An operation is one ping, add, fetch or acknowledgement. CPU time has a resolution of 10 ms, so use long runs. \
+Latency covers a whole pipeline; with 'latency' it runs from a job's scheduled start to its delivery. Measure memory \
+on a freshly started server.
 
 Exit code: 0 success, 1 the measurement failed, 2 wrong usage.";
 
@@ -24,22 +22,22 @@ Exit code: 0 success, 1 the measurement failed, 2 wrong usage.";
 pub(super) enum Action {
     #[command(flatten)]
     Measure(Workload),
-    /// Compare two files of results (--json) line by line
+    /// Compare two --json result files
     Compare {
-        /// Results of before
+        /// The baseline results
         before: PathBuf,
-        /// Results of after
+        /// The new results
         after: PathBuf,
     },
-    /// Medians of files of results (--json), and how each server stands to the first one named
+    /// Summarize --json result files, relative to the first server
     Summary {
-        /// Results of --json; the lines of all are taken together
+        /// Result files, which are merged
         #[arg(required = true)]
         files: Vec<PathBuf>,
         /// Write a chart per title into this directory
         #[arg(long, value_name = "DIR")]
         svg: Option<PathBuf>,
-        /// With --svg: instead, a chart with all titles side by side for each figure, its name starting with this
+        /// With --svg: write one chart per statistic instead, with this name prefix
         #[arg(long, value_name = "NAME", requires = "svg")]
         across: Option<String>,
     },
@@ -52,11 +50,11 @@ pub(super) enum Workload {
     Ping,
     /// Add jobs
     Add,
-    /// Get jobs of a queue that was filled before
+    /// Fetch jobs from a prefilled queue
     Get,
-    /// Acknowledge jobs that were got before
+    /// Acknowledge prefetched jobs
     Ack,
-    /// Steady state: every connection adds a window of jobs, gets as many, acknowledges them
+    /// Steady state: add, fetch and acknowledge
     Cycle,
     /// Fill the queue with N jobs, then drain it, measured in slices
     Backlog {
@@ -70,15 +68,15 @@ pub(super) enum Workload {
         #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         queues: u32,
     },
-    /// Add, then get, then acknowledge: the processor time of each for itself, over all nodes
+    /// Add, then fetch, then acknowledge, with the CPU time of each stage
     Stages,
-    /// Open load: R jobs per second, whatever becomes of those before, to consumers that wait for them
+    /// Open load of R jobs per second to blocked workers
     Latency {
         /// Jobs per second
         #[arg(value_name = "R", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         rate: u32,
     },
-    /// What N clients cost that wait for jobs of Q queues and get none
+    /// Cost of N clients blocked on Q empty queues
     Blocked {
         /// How many clients
         #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -107,14 +105,14 @@ impl Workload {
     }
 }
 
-/// Measures a disque server, or another one doing the same work.
+/// Measures the throughput and latency of disque and comparable servers.
 #[derive(Debug, Parser)]
 #[command(name = "disque-benchmark", version, after_help = AFTER_HELP, arg_required_else_help = true)]
 pub(super) struct Options {
     #[command(subcommand)]
     pub(super) action: Option<Action>,
 
-    /// Instead of measuring, be a server that answers +OK to everything: the floor of the protocol
+    /// Run a baseline server that replies +OK to everything
     #[arg(long, value_name = "PORT", exclusive = true)]
     pub(super) null: Option<u16>,
 
@@ -122,95 +120,95 @@ pub(super) struct Options {
     #[arg(long, global = true, value_name = "HOST", default_value = "127.0.0.1")]
     pub(super) host: String,
 
-    /// Its port
+    /// Server port
     #[arg(long, global = true, value_name = "PORT", default_value_t = 7711, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) port: u16,
 
-    /// Server as disque://[user:password@]host[:port]; disques:// encrypts
+    /// Server URL: disque://[user:password@]host[:port]; disques:// for TLS
     #[arg(long, short, global = true, value_name = "URL", value_parser = UrlParser, conflicts_with_all = ["host", "port"])]
     pub(super) url: Option<ServerUrl>,
 
-    /// Encrypt, and believe servers that the authorities in this file vouch for [default: those of the system]
+    /// Use TLS with these CA certificates [default: the system's]
     #[arg(long, global = true, value_name = "FILE")]
     pub(super) cacert: Option<PathBuf>,
 
-    /// Encrypt, and show this certificate
+    /// Use TLS with this client certificate
     #[arg(long, global = true, value_name = "FILE", requires = "key")]
     pub(super) cert: Option<PathBuf>,
 
-    /// The private key of that certificate
+    /// Private key of the client certificate
     #[arg(long, global = true, value_name = "FILE", requires = "cert")]
     pub(super) key: Option<PathBuf>,
 
-    /// Further nodes of its cluster: connections are spread over all, processor time and memory are those of all
+    /// Other nodes of the cluster; load, CPU time and memory cover all of them
     #[arg(long, global = true, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) nodes: Vec<String>,
 
-    /// Jobs are added at the first node, and fetched at the others; needs --nodes
+    /// Add on the first node and fetch on the others; needs --nodes
     #[arg(long, global = true)]
     pub(super) apart: bool,
 
-    /// The processes, for processor time and memory [default: those that listen on the ports, if they are local]
+    /// Processes to measure [default: local listeners on the ports]
     #[arg(long, global = true, value_name = "PID", value_delimiter = ',')]
     pub(super) pid: Vec<u32>,
 
-    /// Copies of each job, waited for before it is confirmed [default: what the server takes, 3 or all nodes]
+    /// Replicas per job [default: the server's]
     #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) replicate: Option<u16>,
 
-    /// Kind of server, and what of it serves as a queue
+    /// Type of server
     #[arg(long, global = true, value_name = "PEER", value_enum, default_value = "disque")]
     pub(super) peer: Peer,
 
-    /// Connections that the load comes from
+    /// Number of connections
     #[arg(long, global = true, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=65_535))]
     pub(super) connections: u32,
 
-    /// Jobs per connection that are in flight together
+    /// Pipeline depth
     #[arg(long, global = true, value_name = "W", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(super) window: u32,
 
-    /// Jobs that one request asks for, where the peer has such requests
+    /// Jobs per fetch, where supported
     #[arg(long, global = true, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) get_batch: u32,
 
-    /// Jobs that one request acknowledges, where the peer has such requests
+    /// Jobs per acknowledgement, where supported
     #[arg(long, global = true, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) ack_batch: u32,
 
-    /// Bytes of a job's body; or FROM-TO; or BYTES:WEIGHT,BYTES:WEIGHT,...
+    /// Body size: BYTES, FROM-TO or BYTES:WEIGHT,BYTES:WEIGHT,...
     #[arg(long, global = true, value_name = "BYTES", default_value = "100")]
     pub(super) body: Lengths,
 
-    /// With cycle and queues: jobs that wait in front of those that are measured
+    /// Backlog during cycle and queues
     #[arg(long, global = true, value_name = "N", default_value_t = 0)]
     pub(super) waiting: u64,
 
-    /// How long to measure [default: 3]; backlog takes the time it takes
+    /// Duration, except for backlog [default: 3]
     #[arg(long, global = true, value_name = "SECONDS", value_parser = seconds, conflicts_with = "count")]
     seconds: Option<Duration>,
 
-    /// Measure so many jobs, or pings, instead
+    /// Number of jobs or pings, instead of a duration
     #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) count: Option<u64>,
 
-    /// Queue to use; with several queues, the start of their names
+    /// Queue name, or prefix for several queues
     #[arg(long, global = true, value_name = "NAME", default_value = "disque-benchmark")]
     pub(super) queue: String,
 
-    /// Spread the jobs over so many queues
+    /// Number of queues
     #[arg(long, global = true, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     spread: u32,
 
-    /// Measure so many times
+    /// Number of runs
     #[arg(long, global = true, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) repeat: u32,
 
-    /// Name of this measurement in summaries [default: made of the workload and what differs from the defaults]
+    /// Name in summaries [default: derived from the workload and options]
     #[arg(long, global = true, value_name = "TEXT")]
     pub(super) title: Option<String>,
 
-    /// Show progress on standard error also where that is no terminal
+    /// Show progress even if standard error is not a terminal
     #[arg(long, global = true)]
     pub(super) progress: bool,
 
@@ -218,7 +216,7 @@ pub(super) struct Options {
     #[arg(long, global = true)]
     pub(super) json: bool,
 
-    /// A line of column names, then one line of comma-separated values per run
+    /// A CSV header, then one line per run
     #[arg(long, global = true, conflicts_with = "json")]
     pub(super) csv: bool,
 }

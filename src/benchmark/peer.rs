@@ -27,7 +27,7 @@ pub(super) enum Peer {
     Beanstalkd,
     /// NATS JetStream: a work queue in memory, a pull consumer
     Nats,
-    /// disque-benchmark --null, asked as this server is
+    /// The baseline server of --null
     Null,
 }
 

@@ -1,4 +1,4 @@
-//! Frames out of the bytes that a link brings, however they are split; docs/protocol/bus.md, "Frames".
+//! Frames out of the bytes that a link brings, however they are split; docs/internals/protocol/bus.md, "Frames".
 
 use super::error::BusError;
 use super::header::{HEADER_LEN, SIGNATURE};

@@ -396,7 +396,7 @@ pub(super) mod kind;
 /// The highest type of a frame.
 pub(super) const LAST_TYPE: u16 = kind::BATCH;
 
-/// Flags of messages; docs/protocol/bus.md, "Messages".
+/// Flags of messages; docs/internals/protocol/bus.md, "Messages".
 pub(super) mod flag {
     pub(in crate::bus) const NOREPLY: u8 = 1;
     pub(in crate::bus) const INCR_NACKS: u8 = 2;

@@ -1,7 +1,7 @@
 //! What nodes tell each other, and what a node remembers about the others.
 //!
 //! * [`FrameReader`] cuts the bytes of a link into frames, [`decode`] makes a [`Header`] and [`Messages`] of a
-//!   frame, [`FrameWriter`] is the way back. The protocol is that of RC1, byte for byte: docs/protocol/bus.md.
+//!   frame, [`FrameWriter`] is the way back. The protocol is that of RC1, byte for byte: docs/internals/protocol/bus.md.
 //! * Peers that announced more get more, on links where they did ([`FrameWriter::set_features`]): checksums, and
 //!   batches in a compact form ([`Features`]).
 //! * [`Session`] seals what a link carries with the secret of the cluster, if there is one.

@@ -1,4 +1,4 @@
-//! Links on which only the nodes of one cluster can speak: docs/protocol/bus.md, "Protected links".
+//! Links on which only the nodes of one cluster can speak: docs/internals/protocol/bus.md, "Protected links".
 //!
 //! Whoever opens a link sends a nonce with its first frame, the other answers with one of its own. From both, and the
 //! secret of the cluster, come two keys that hold for this link only, one for each direction. Every frame after that is

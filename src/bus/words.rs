@@ -54,7 +54,7 @@ pub enum KeyStage {
     Over,
 }
 
-/// What nodes tell each other about groups (docs/protocol/jobs.md, "Groups").
+/// What nodes tell each other about groups (docs/internals/protocol/jobs.md, "Groups").
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupWord {
     /// "What is the highest place or token that you know?"

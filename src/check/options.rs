@@ -26,15 +26,15 @@ pub(super) enum Action {
 const HELP: &str = "\
 disque-check-aof: verifies, repairs and converts append-only files.
 
-  disque-check-aof [--fix] [--json] FILE    verify; say what is in it; with --fix repair, after a question
-  disque-check-aof --backup DIR FILE        copy all files of FILE into DIR, also while the server runs, and verify the copy
-  disque-check-aof --to-rc1 OUT FILE        write what FILE holds as one file for Disque 1.0-rc1
-  disque-check-aof --from-rc1 NAME FILE     write what RC1's FILE holds as files for this server
+  disque-check-aof [--fix] [--json] FILE    verify and summarize; --fix repairs after confirmation
+  disque-check-aof --backup DIR FILE        take a verified backup, even while the server runs
+  disque-check-aof --to-rc1 OUT FILE        convert to the format of Disque 1.0-rc1
+  disque-check-aof --from-rc1 NAME FILE     convert from that format
 
-FILE is one file (disque.aof.3.log), or the name that appendfilename sets (disque.aof): then all files of
-that name are read as the server would. NAME is such a name; the server must not be running on it.
+FILE is one file (disque.aof.3.log), or an appendfilename (disque.aof) for all its files.
+NAME is an appendfilename that no running server uses.
 
-Exit status: 0 all in order (after --fix: repaired), 1 damaged, incomplete or unreadable.";
+Exit status: 0 valid or repaired, 1 damaged, incomplete or unreadable.";
 
 /// Reads the arguments; an error is the text to print.
 pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Options, String> {

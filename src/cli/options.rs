@@ -29,10 +29,10 @@ In JSON, a string that is not UTF-8 is {\"base64\": \"...\"} and an error is {\"
 
 Exit code: 0 success, 1 the server refused a command, 2 wrong usage, 3 no connection.
 
-Environment: DISQUE_PASSWORD (as --password, but not visible to other users), DISQUE_HISTORY (file of the
-prompt's history instead of ~/.disque_history; empty for none), NO_COLOR, FAKETTY (terminal form into pipes).";
+Environment: DISQUE_PASSWORD (as --password, but not visible to other users), DISQUE_HISTORY (history file;
+default ~/.disque_history, empty for none), NO_COLOR, FAKETTY (terminal formatting in pipes).";
 
-/// The client of a disque server: sends commands, shows replies.
+/// Command line client for disque.
 #[derive(Debug, Parser)]
 #[command(name = "disque", version, after_help = AFTER_HELP, disable_help_flag = true, disable_version_flag = true)]
 #[command(override_usage = "disque [OPTIONS] [COMMAND [ARG]...]")]
@@ -45,7 +45,7 @@ pub(super) struct Options {
     #[arg(short = 'h', long, value_name = "HOST")]
     host: Option<String>,
 
-    /// Its port [default: 7711]
+    /// Server port [default: 7711]
     #[arg(short, long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
 
@@ -53,7 +53,7 @@ pub(super) struct Options {
     #[arg(short, long, value_name = "PATH", conflicts_with_all = ["host", "port", "timeout"])]
     socket: Option<PathBuf>,
 
-    /// Server as disque://[user:password@]host[:port]; disques:// encrypts
+    /// Server URL: disque://[user:password@]host[:port]; disques:// for TLS
     #[arg(short, long, value_name = "URL", value_parser = UrlParser, conflicts_with_all = ["host", "port", "socket"])]
     url: Option<ServerUrl>,
 
@@ -61,7 +61,7 @@ pub(super) struct Options {
     #[arg(short = 'a', long, value_name = "PASSWORD", allow_hyphen_values = true)]
     password: Option<OsString>,
 
-    /// User that the password belongs to
+    /// User name
     #[arg(long, value_name = "NAME")]
     user: Option<OsString>,
 
@@ -69,28 +69,28 @@ pub(super) struct Options {
     #[arg(long, conflicts_with = "socket")]
     tls: bool,
 
-    /// With TLS, believe servers that the authorities in this file vouch for [default: those of the system]
+    /// CA certificates for TLS [default: the system's]
     #[arg(long, value_name = "FILE", conflicts_with = "socket")]
     cacert: Option<PathBuf>,
 
-    /// With TLS, show this certificate
+    /// Client certificate for TLS
     #[arg(long, value_name = "FILE", requires = "key", conflicts_with = "socket")]
     cert: Option<PathBuf>,
 
-    /// The key of that certificate
+    /// Private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
 
-    /// Give up connecting after so many seconds
+    /// Connection timeout
     #[arg(short, long, value_name = "SECONDS", value_parser = positive_seconds)]
     timeout: Option<Duration>,
 
-    /// Send the command, or look, N times; -1 without end
+    /// Repeat the command or report N times; -1 repeats forever
     #[arg(short, value_name = "N", allow_hyphen_values = true, requires = "repeats")]
     #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
     repeat: Option<i64>,
 
-    /// Wait so many seconds between repetitions [default: 0; between looks 1]
+    /// Interval between repetitions [default: 0; 1 for reports]
     #[arg(short = 'i', value_name = "SECONDS", value_parser = seconds, allow_negative_numbers = true, requires = "pauses")]
     interval: Option<Duration>,
 
@@ -98,15 +98,15 @@ pub(super) struct Options {
     #[arg(short = 'x', requires = "command")]
     pub(super) last_from_stdin: bool,
 
-    /// Speak RESP2
+    /// Use RESP2
     #[arg(short = '2', conflicts_with = "resp3")]
     resp2: bool,
 
-    /// Insist on RESP3, which is tried first anyway
+    /// Require RESP3 instead of falling back to RESP2
     #[arg(short = '3')]
     resp3: bool,
 
-    /// Print bare values (default unless standard output is a terminal)
+    /// Print raw values (the default unless standard output is a terminal)
     #[arg(long)]
     raw: bool,
 
@@ -122,43 +122,43 @@ pub(super) struct Options {
     #[arg(long)]
     pub(super) json: bool,
 
-    /// Print bare values with this between the elements of an array [default: a newline]
+    /// Print raw values with this array delimiter [default: a newline]
     #[arg(short, value_name = "DELIM", allow_hyphen_values = true, conflicts_with_all = ["no_raw", "csv", "json"])]
     delimiter: Option<OsString>,
 
-    /// Work on a cluster: ACTION takes the words that follow
+    /// Manage a cluster; ACTION takes the remaining arguments
     #[arg(long, value_name = "ACTION", value_enum, conflicts_with_all = ["raw", "no_raw", "csv", "delimiter", "repeat", "last_from_stdin"])]
     pub(super) cluster: Option<Action>,
 
-    /// Give up waiting for the nodes after so many seconds [default: 60; drain and remove wait for jobs without end]
+    /// Timeout for --cluster [default: 60; none for draining]
     #[arg(long, value_name = "SECONDS", value_parser = positive_seconds, requires = "cluster")]
     pub(super) wait: Option<Duration>,
 
-    /// Show rates of all nodes and queues again and again
+    /// Print node and queue rates periodically
     #[arg(long, conflicts_with_all = ["raw", "no_raw", "csv", "delimiter"])]
     stat: bool,
 
-    /// Show all nodes and queues on the whole screen, with sorting and a filter
+    /// Show a full-screen view of nodes and queues
     #[arg(long, conflicts_with_all = ["form", "delimiter", "repeat"])]
     top: bool,
 
-    /// Show a queue on all nodes again and again
+    /// Print one queue's statistics periodically
     #[arg(long, value_name = "QUEUE", conflicts_with_all = ["raw", "no_raw", "csv", "delimiter"])]
     watch: Option<OsString>,
 
-    /// Measure how long PING takes, until Ctrl-C or for -r reports
+    /// Measure PING latency
     #[arg(long, conflicts_with_all = ["raw", "no_raw", "csv", "delimiter"])]
     latency: bool,
 
-    /// Show what all clients do, across losses of the connection
+    /// Stream all commands, reconnecting as needed
     #[arg(long, conflicts_with_all = ["form", "delimiter", "repeat"])]
     monitor: bool,
 
-    /// Send standard input as it is, lines or protocol, and count the replies: for many commands
+    /// Bulk-load commands from standard input, as lines or RESP
     #[arg(long, conflicts_with_all = ["form", "delimiter", "repeat"])]
     pipe: bool,
 
-    /// Give up waiting for the last replies of --pipe after so many seconds; 0 never does [default: 30]
+    /// Timeout for the last replies of --pipe; 0 disables it [default: 30]
     #[arg(long, value_name = "SECONDS", value_parser = seconds, requires = "pipe", conflicts_with = "command")]
     pipe_timeout: Option<Duration>,
 

@@ -14,8 +14,8 @@ pub(super) const ACKJOB: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
     group: Group::Jobs,
-    summary: "Acknowledges jobs: they are done, and no node delivers them again.",
-    complexity: "O(N), N the number of IDs",
+    summary: "Acknowledges jobs, so that no node delivers them again.",
+    complexity: "O(N) in the number of IDs",
     args: &[IDS],
     options: &[TOKEN, RESULT, THEN],
     runs: Runs::InEngine(parse_ackjob),
@@ -24,12 +24,8 @@ pub(super) const ACKJOB: CommandSpec = CommandSpec {
 
 pub(super) const TOKEN: ArgDoc = ArgDoc {
     token: Some("TOKEN"),
-    ..ArgDoc::required(
-        "token",
-        ArgType::Integer,
-        "from GETJOB WITHTOKEN, for one job: refuse if another worker has got the job since",
-    )
-    .optional()
+    ..ArgDoc::required("token", ArgType::Integer, "fencing token from GETJOB WITHTOKEN, for a single job")
+        .optional()
 };
 
 /// The value of TOKEN.
@@ -63,7 +59,7 @@ const RESULT: ArgDoc = ArgDoc {
     token: Some("RESULT"),
     optional: true,
     repeats: Repeats::Never,
-    summary: "what came out, up to 64 KiB; stays with the trace of the job, a minute without KEEP",
+    summary: "the job's result, up to 64 KiB; retained for KEEP, or one minute",
 };
 
 const THEN: ArgDoc = ArgDoc {
@@ -72,13 +68,12 @@ const THEN: ArgDoc = ArgDoc {
     token: Some("THEN"),
     optional: true,
     repeats: Repeats::Never,
-    summary: "the next job, with all options of ADDJOB: it is added, and this one is done, in one step that can be repeated; \
-              returns the ID of the next job",
+    summary: "atomically add a successor, with any ADDJOB options, and return its ID",
 };
 
 pub(super) const CANCEL: CommandSpec = CommandSpec {
     name: "cancel",
-    summary: "Ends jobs that nobody is to work on any more; their workers learn of it from WORKING.",
+    summary: "Cancels jobs on all nodes; WORKING then returns CANCELLED.",
     options: &[KEY_FORM, IN_FORM],
     runs: Runs::InEngine(parse_cancel),
     ..ACKJOB
@@ -89,8 +84,8 @@ pub(super) const FASTACK: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
     group: Group::Jobs,
-    summary: "Acknowledges jobs with fewer messages; during failures they may be delivered again.",
-    complexity: "O(N), N the number of IDs",
+    summary: "Acknowledges jobs without waiting for other nodes; a failure can cause redelivery.",
+    complexity: "O(N) in the number of IDs",
     args: &[IDS],
     runs: Runs::InEngine(|args| Ok(Request::FastAck { ids: arguments::job_ids(args)? })),
     ..CommandSpec::BASE
@@ -165,14 +160,14 @@ static WAITJOB_OPTIONS: [OptionRow<WaitJobOptions>; 2] = [
         "TIMEOUT",
         "ms-timeout",
         ArgType::Integer,
-        "how long to wait, 0 or nothing for ever",
+        "how long to wait; default 0, which is indefinitely",
         |options, value| {
             let timeout = arguments::timeout(value)?;
             options.timeout = (timeout > Millis(0)).then_some(timeout);
             Ok(())
         },
     ),
-    OptionRow::flag("ANY", "any", "answer when one of the jobs has ended, instead of all", |options| {
+    OptionRow::flag("ANY", "any", "reply as soon as one job has ended", |options| {
         options.any = true;
     }),
 ];
@@ -188,8 +183,8 @@ pub(super) const WAITJOB: CommandSpec = CommandSpec {
     flags: Flags::READONLY.and(Flags::FAST).and(Flags::BLOCKING).and(Flags::NO_MULTI),
     group: Group::Jobs,
     since: "0.2.0",
-    summary: "Waits until jobs have ended, and tells why and what came out.",
-    complexity: "O(N log M), N the number of IDs, M the jobs that anybody waits for",
+    summary: "Waits for jobs to end and returns their outcomes and results.",
+    complexity: "O(N log M) for N IDs and M awaited jobs",
     options: &WAITJOB_DOCS,
     runs: Runs::InEngine(parse_waitjob),
     ..CommandSpec::BASE

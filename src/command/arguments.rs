@@ -1,4 +1,4 @@
-//! The grammar that all commands share (docs/protocol/clients.md): integers, timeouts, durations, cursors, job IDs.
+//! The grammar that all commands share (docs/internals/protocol/clients.md): integers, timeouts, durations, cursors, job IDs.
 //!
 //! An empty argument is the integer zero, as in the reference server; text after a NUL byte is not ignored,
 //! unlike there.

@@ -13,11 +13,11 @@ pub(super) const CLUSTER: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::ADMIN),
     group: Group::Cluster,
-    summary: "Looks at the cluster and changes it: MEET, NODES, MYID, INFO, SAVECONFIG, FORGET, RESET, LEAVING.",
-    complexity: "O(N), N the known nodes; RESET also the jobs of this node",
+    summary: "Inspects and changes cluster membership.",
+    complexity: "O(N) in the number of nodes, or of jobs for RESET",
     args: &[
-        ArgDoc::required("subcommand", ArgType::Text, "what to do"),
-        ArgDoc::required("argument", ArgType::Text, "what the subcommand needs").multiple().optional(),
+        ArgDoc::required("subcommand", ArgType::Text, "the subcommand"),
+        ArgDoc::required("argument", ArgType::Text, "its arguments").multiple().optional(),
     ],
     runs: Runs::InEngine(parse_cluster),
     ..CommandSpec::BASE
@@ -33,15 +33,12 @@ const GREETING: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY.and(Flags::FAST),
     group: Group::Cluster,
-    summary: "Tells which nodes there are; with a protocol version, sets up the connection of a Redis client.",
-    complexity: "O(N), N the known nodes",
+    summary: "Lists the cluster's nodes or, with a protocol version, performs the Redis handshake.",
+    complexity: "O(N) in the number of nodes",
     args: &[
         ArgDoc::required("protocol-version", ArgType::Integer, "2 or 3").optional(),
-        ArgDoc {
-            token: Some("AUTH"),
-            ..ArgDoc::required("username password", ArgType::Text, "the user is default")
-        }
-        .optional(),
+        ArgDoc { token: Some("AUTH"), ..ArgDoc::required("username password", ArgType::Text, "credentials") }
+            .optional(),
         ArgDoc {
             token: Some("SETNAME"),
             ..ArgDoc::required("name", ArgType::Text, "a name for the connection")

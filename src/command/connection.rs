@@ -15,10 +15,10 @@ pub(super) const AUTH: CommandSpec = CommandSpec {
         .and(Flags::NO_AUTH)
         .and(Flags::NO_MULTI)
         .and(Flags::SECRET),
-    summary: "Gives the password, after which other commands run.",
+    summary: "Authenticates the connection.",
     args: &[
-        ArgDoc::required("username", ArgType::Text, "default, if given at all").optional(),
-        ArgDoc::required("password", ArgType::Text, "what requirepass says"),
+        ArgDoc::required("username", ArgType::Text, "the user; `default` if omitted").optional(),
+        ArgDoc::required("password", ArgType::Text, "the user's password"),
     ],
     runs: Runs::InShell(ShellCommand::Auth),
     ..BASE
@@ -28,8 +28,8 @@ pub(super) const PING: CommandSpec = CommandSpec {
     name: "ping",
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY.and(Flags::FAST).and(Flags::NEEDS_AOF),
-    summary: "Answers PONG, or the message.",
-    args: &[ArgDoc::required("message", ArgType::Text, "what to answer").optional()],
+    summary: "Returns PONG, or the message.",
+    args: &[ArgDoc::required("message", ArgType::Text, "any text").optional()],
     runs: Runs::InShell(ShellCommand::Ping),
     ..BASE
 };
@@ -38,8 +38,8 @@ pub(super) const ECHO: CommandSpec = CommandSpec {
     name: "echo",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::FAST),
-    summary: "Answers the message.",
-    args: &[ArgDoc::required("message", ArgType::Text, "what to answer")],
+    summary: "Returns the message.",
+    args: &[ArgDoc::required("message", ArgType::Text, "any text")],
     runs: Runs::InShell(ShellCommand::Echo),
     ..BASE
 };
@@ -48,7 +48,7 @@ pub(super) const SELECT: CommandSpec = CommandSpec {
     name: "select",
     arity: Arity::Exactly(2),
     flags: Flags::READONLY.and(Flags::LOADING).and(Flags::FAST),
-    summary: "Does nothing; there is one database, and its number is 0.",
+    summary: "Does nothing; only database 0 exists.",
     args: &[ArgDoc::required("index", ArgType::Integer, "0")],
     runs: Runs::InShell(ShellCommand::Select),
     ..BASE
@@ -67,7 +67,7 @@ pub(super) const RESET: CommandSpec = CommandSpec {
     name: "reset",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::LOADING).and(Flags::FAST).and(Flags::NO_AUTH).and(Flags::AT_ONCE),
-    summary: "Brings the connection back to the state of a new one.",
+    summary: "Resets the connection's protocol, name, transaction and authentication.",
     runs: Runs::InShell(ShellCommand::Reset),
     ..BASE
 };
@@ -76,7 +76,7 @@ pub(super) const READONLY: CommandSpec = CommandSpec {
     name: "readonly",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::FAST),
-    summary: "Does nothing; for clients that read from Redis replicas.",
+    summary: "Does nothing; for Redis compatibility.",
     runs: Runs::InShell(ShellCommand::Readonly),
     ..BASE
 };
@@ -85,7 +85,7 @@ pub(super) const READWRITE: CommandSpec = CommandSpec {
     name: "readwrite",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::FAST),
-    summary: "Does nothing; for clients that read from Redis replicas.",
+    summary: "Does nothing; for Redis compatibility.",
     runs: Runs::InShell(ShellCommand::Readwrite),
     ..BASE
 };

@@ -28,44 +28,29 @@ pub(super) const CRON: CommandSpec = CommandSpec {
     flags: Flags::WRITE.and(Flags::BLOCKING).and(Flags::NO_MULTI),
     group: Group::Jobs,
     since: "0.2.0",
-    summary: "Adds jobs at certain times, one for each time in the whole cluster: SET, GET, LIST, PAUSE, RESUME, RUN, DEL.",
-    complexity: "O(log N), N the schedules; O(N) for LIST",
+    summary: "Manages cluster-wide schedules that add recurring jobs.",
+    complexity: "O(log N) in the number of schedules; O(N) for LIST",
     args: &[
         ArgDoc::required("subcommand", ArgType::Text, "SET, GET, LIST, PAUSE, RESUME, RUN or DEL"),
-        ArgDoc::required("name", ArgType::Text, "the name of the schedule; LIST takes none").optional(),
+        ArgDoc::required("name", ArgType::Text, "the schedule's name; omitted for LIST").optional(),
     ],
     options: &[
         WHEN,
-        with_token(
-            "EVERY",
-            ArgType::Duration,
-            "duration",
-            "instead: how far apart the times are, such as 10m",
-        ),
-        with_token(
-            "TZ",
-            ArgType::Text,
-            "place",
-            "whose clocks count, such as Europe/Berlin; UTC if not given",
-        ),
-        with_token("QUEUE", ArgType::Text, "queue", "where the jobs go"),
-        with_token("BODY", ArgType::Text, "body", "what the worker gets"),
+        with_token("EVERY", ArgType::Duration, "duration", "a fixed interval instead, such as 10m"),
+        with_token("TZ", ArgType::Text, "place", "time zone, such as Europe/Berlin; default UTC"),
+        with_token("QUEUE", ArgType::Text, "queue", "the jobs' queue"),
+        with_token("BODY", ArgType::Text, "body", "the job's payload"),
         with_token("MISSED", ArgType::Text, "skip|one|all", MISSED),
-        ArgDoc::required("option", ArgType::Text, "any option of ADDJOB but AT").multiple().optional(),
+        ArgDoc::required("option", ArgType::Text, "any ADDJOB option except AT").multiple().optional(),
     ],
     runs: Runs::InEngine(parse_cron),
     ..CommandSpec::BASE
 };
 
-const WHEN: ArgDoc = ArgDoc::required(
-    "schedule",
-    ArgType::Text,
-    "for SET: minute, hour, day of the month, month and day of the week, such as \"0 9 * * mon-fri\"",
-)
-.optional();
+const WHEN: ArgDoc =
+    ArgDoc::required("schedule", ArgType::Text, "a cron expression, such as \"0 9 * * mon-fri\"").optional();
 
-const MISSED: &str = "what becomes of times at which no node could add the job, because all were down for instance: nothing, one job \
-                      for all of them, or one for each; one if not given";
+const MISSED: &str = "add no job, one job (the default) or all jobs for missed ticks";
 
 const fn with_token(token: &'static str, kind: ArgType, name: &'static str, summary: &'static str) -> ArgDoc {
     ArgDoc { token: Some(token), ..ArgDoc::required(name, kind, summary).optional() }

@@ -1,4 +1,4 @@
-//! Why a command is refused before it runs. The texts are published behaviour (docs/protocol/clients.md).
+//! Why a command is refused before it runs. The texts are published behaviour (docs/internals/protocol/clients.md).
 
 use std::borrow::Cow;
 use std::fmt;

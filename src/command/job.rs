@@ -19,12 +19,16 @@ pub(super) const ADDJOB: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(4),
     flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST).and(Flags::BLOCKING),
     group: Group::Jobs,
-    summary: "Adds a job to a queue and returns its ID once enough nodes have a copy.",
-    complexity: "O(log N) at worst, N the jobs in the queue; O(1) for a new job, the youngest of its queue",
+    summary: "Adds a job to a queue and returns its ID once it is replicated.",
+    complexity: "O(1) for the newest job, otherwise O(log N) in the queue's length",
     args: &[
         ArgDoc::required("queue", ArgType::Text, "the queue"),
-        ArgDoc::required("body", ArgType::Text, "what the worker gets"),
-        ArgDoc::required("ms-timeout", ArgType::Integer, "how long to wait for the copies, 0 for ever"),
+        ArgDoc::required("body", ArgType::Text, "the job's payload"),
+        ArgDoc::required(
+            "ms-timeout",
+            ArgType::Integer,
+            "how long to wait for replication; 0 waits indefinitely",
+        ),
     ],
     options: &ADDJOB_DOCS,
     runs: Runs::InEngine(parse_addjob),
@@ -35,11 +39,15 @@ pub(super) const ADDJOBS: CommandSpec = CommandSpec {
     name: "addjobs",
     arity: Arity::AtLeast(5),
     since: "0.2.0",
-    summary: "Adds several jobs to a queue, or none, and returns their IDs once enough nodes have copies of all.",
-    complexity: "O(N), N the number of bodies",
+    summary: "Adds several jobs atomically and returns their IDs once all are replicated.",
+    complexity: "O(N) in the number of bodies",
     args: &[
         ArgDoc::required("queue", ArgType::Text, "the queue"),
-        ArgDoc::required("ms-timeout", ArgType::Integer, "how long to wait for the copies, 0 for ever"),
+        ArgDoc::required(
+            "ms-timeout",
+            ArgType::Integer,
+            "how long to wait for replication; 0 waits indefinitely",
+        ),
     ],
     options: &ADDJOBS_DOCS,
     runs: Runs::InEngine(parse_addjobs),
@@ -52,7 +60,7 @@ pub(super) const SHOW: CommandSpec = CommandSpec {
     beyond: 2,
     flags: Flags::READONLY.and(Flags::FAST),
     group: Group::Jobs,
-    summary: "Tells everything that this node knows about a job.",
+    summary: "Returns this node's state of a job, or null.",
     args: &[ID],
     options: &[WITH_WORKER, KEY_FORM],
     runs: Runs::InEngine(parse_show),
@@ -64,8 +72,8 @@ pub(super) const DELJOB: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
     group: Group::Jobs,
-    summary: "Deletes jobs from this node only, without telling the other nodes.",
-    complexity: "O(N), N the number of IDs",
+    summary: "Deletes jobs from this node only.",
+    complexity: "O(N) in the number of IDs",
     args: &[IDS],
     runs: Runs::InEngine(|args| Ok(Request::DelJob { ids: arguments::job_ids(args)? })),
     ..CommandSpec::BASE
@@ -76,7 +84,7 @@ pub(super) const LOADJOB: CommandSpec = CommandSpec {
     arity: Arity::Exactly(2),
     flags: Flags::WRITE,
     group: Group::Jobs,
-    summary: "Restores a job; only valid inside an append-only file, always refused from clients.",
+    summary: "Restores a job from an AOF; always refused from clients.",
     args: &[ArgDoc::required("data", ArgType::Text, "a stored job")],
     runs: Runs::InEngine(|_| Err(CommandError::LoadjobFromClient)),
     ..CommandSpec::BASE
@@ -84,8 +92,7 @@ pub(super) const LOADJOB: CommandSpec = CommandSpec {
 
 const WITH_WORKER: ArgDoc = ArgDoc {
     token: Some("WORKER"),
-    ..ArgDoc::required("worker", ArgType::Flag, "tell also which worker has the job, and since when")
-        .optional()
+    ..ArgDoc::required("worker", ArgType::Flag, "include the worker that has the job").optional()
 };
 
 /// How a job is named by its key, instead of its ID.
@@ -95,7 +102,7 @@ pub(super) const KEY_FORM: ArgDoc = ArgDoc {
     token: Some("KEY"),
     optional: true,
     repeats: Repeats::Never,
-    summary: "instead of an ID: the queue, and the key that the job was given by ADDJOB … DEDUP; works at any node",
+    summary: "instead of an ID, the job's queue and DEDUP key; works on any node",
 };
 
 /// Whether a command names a job by its key.
@@ -172,7 +179,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "REPLICATE",
         "copies",
         ArgType::Integer,
-        "on how many nodes the job is to be; 3, or fewer in a smaller cluster, if not given",
+        "number of replicas; default 3, or fewer in a smaller cluster",
         |options, value| {
             let copies = arguments::integer(value).ok().and_then(|copies| u16::try_from(copies).ok());
             options.replicate = Some(copies.and_then(NonZeroU16::new).ok_or(CommandError::ReplicateRange)?);
@@ -183,7 +190,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "TTL",
         "duration",
         ArgType::Duration,
-        "how long the job lives at most, in seconds or with a unit; one day if not given",
+        "maximum lifetime; default one day",
         |options, value| {
             let ttl = arguments::duration(value, CommandError::TtlNotPositive)?;
             options.ttl = Some(ttl);
@@ -194,8 +201,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "RETRY",
         "duration",
         ArgType::Duration,
-        "after what time without acknowledgement the job is queued again, 0 for never; \
-         a tenth of TTL up to five minutes if not given",
+        "lease duration, 0 for at-most-once delivery; default a tenth of TTL, at most five minutes",
         |options, value| {
             options.retry = Some(Span32::new(arguments::duration(value, CommandError::RetryNotADuration)?));
             Ok(())
@@ -205,7 +211,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "DELAY",
         "duration",
         ArgType::Duration,
-        "how long the job waits before it is queued first, less than TTL",
+        "time before the job is first queued; less than TTL",
         |options, value| {
             options.delay = Span32::new(arguments::duration(value, CommandError::DelayNotADuration)?);
             Ok(())
@@ -215,8 +221,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "AT",
         "time",
         ArgType::Text,
-        "when the job is queued first, instead of DELAY: a date as 2027-03-01T09:00:00+02:00, or milliseconds since 1970; \
-         TTL then counts from there",
+        "instead of DELAY, a date such as 2027-03-01T09:00:00+02:00, or Unix milliseconds; TTL counts from then",
         |options, value| {
             options.at = Some(parse_instant(value).ok_or(CommandError::NotATime)?);
             Ok(())
@@ -226,28 +231,27 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "MAXLEN",
         "count",
         ArgType::Integer,
-        "refuse the job if so many jobs are already queued here",
+        "reject the job if this node's queue already has this many",
         |options, value| {
             let count = arguments::integer(value).ok().and_then(|count| u64::try_from(count).ok());
             options.maxlen = Some(count.and_then(NonZeroU64::new).ok_or(CommandError::MaxlenNotPositive)?);
             Ok(())
         },
     ),
-    OptionRow::flag("ASYNC", "async", "answer at once, without waiting for the copies", |options| {
+    OptionRow::flag("ASYNC", "async", "reply without waiting for replication", |options| {
         options.answers_at_once = true;
     }),
     OptionRow::flag(
         "SYNC",
         "sync",
-        "answer when every copy is on its node's disk, whatever appendfsync says there; \
-         needs the append-only file here and on the nodes with the copies",
+        "reply once every replica is synced to disk; requires the AOF",
         |options| options.on_disk = true,
     ),
     OptionRow::value(
         "KEEP",
         "duration",
         ArgType::Duration,
-        "how long the nodes remember how the job ended, and its result; not at all if not given",
+        "how long to retain the job's outcome and result",
         |options, value| {
             let keep = arguments::duration(value, CommandError::KeepNotADuration)?;
             options.extras.set(extras::KEEP, &keep.0.to_le_bytes());
@@ -258,7 +262,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "PRIORITY",
         "number",
         ArgType::Integer,
-        "jobs with a higher number are delivered first; from -32768 to 32767, 0 if not given",
+        "higher is delivered first; -32768 to 32767, default 0",
         |options, value| {
             let priority = arguments::integer(value).ok().and_then(|number| i16::try_from(number).ok());
             match priority.ok_or(CommandError::PriorityRange)? {
@@ -272,7 +276,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "GROUP",
         "name",
         ArgType::Text,
-        "workers do the jobs of a group one after the other, in the order in which they were added",
+        "jobs of a group run one at a time, in order",
         |options, value| {
             if value.is_empty() || value.len() > extras::MAX_GROUP {
                 return Err(CommandError::GroupLength);
@@ -285,8 +289,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "DEDUP",
         "key",
         ArgType::Text,
-        "a key that the job has for itself in its queue: while it is not over, adding another one with this key returns its ID, \
-         at any node",
+        "if an unfinished job in the queue has this key, return its ID instead",
         |options, value| {
             if value.is_empty() || value.len() > MAX_KEY {
                 return Err(CommandError::KeyLength);
@@ -299,7 +302,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "WINDOW",
         "duration",
         ArgType::Duration,
-        "for how long from now the key stays taken, though the job may be over",
+        "how long the key stays reserved, even after the job ends",
         |options, value| {
             options.unique().window = Some(arguments::duration(value, CommandError::WindowNotADuration)?);
             Ok(())
@@ -308,24 +311,19 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
     OptionRow::flag(
         "REPLACE",
         "replace",
-        "take the place of the job with this key, if no worker has it",
+        "replace the job with this key, unless a worker has it",
         |options| {
             options.unique().replace = true;
         },
     ),
-    OptionRow::flag(
-        "WITHSTATE",
-        "withstate",
-        "return the ID, and whether the job is `new` or was `known`",
-        |options| {
-            options.unique().with_state = true;
-        },
-    ),
+    OptionRow::flag("WITHSTATE", "withstate", "also return whether the job is `new` or `known`", |options| {
+        options.unique().with_state = true;
+    }),
     OptionRow::value(
         "PREPARED",
         "duration",
         ArgType::Duration,
-        "hold the job back until ENQUEUE says that it is to be done, or CANCEL that it is not; after this time somebody is asked",
+        "hold the job until ENQUEUE commits it; add a status check after this time",
         |options, value| {
             let asked_after = arguments::duration(value, CommandError::PreparedNotPositive)?;
             options.extras.set(extras::PREPARED, &asked_after.0.to_le_bytes());
@@ -334,13 +332,13 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
     ),
     OptionRow::pairs(
         "ATTR",
-        "attributes that travel with the job beside its body, up to 16; the word of another option ends them",
+        "up to 16 attributes; the next option name ends the list",
         |options, name, value| {
             let fits = set_attribute(&mut options.extras, name, value);
             if fits { Ok(()) } else { Err(CommandError::TooManyAttributes) }
         },
     ),
-    OptionRow::rest("BODIES", "body", "what the workers get, one body for each job", |options, first| {
+    OptionRow::rest("BODIES", "body", "one payload per job", |options, first| {
         options.first_body = first;
     }),
 ];

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::spec::{ArgDoc, ArgType, CommandSpec, Flags, Group, Repeats};
+use super::spec::{ArgDoc, CommandSpec, Flags, Group};
 use super::table::COMMANDS;
 
 impl CommandSpec {
@@ -15,13 +15,11 @@ impl CommandSpec {
     /// What the table says about the command, in Markdown, for its section of the manual.
     pub fn manual(&self) -> String {
         let mut text = format!("```text\n{}\n```\n\n{}\n", self.syntax(), self.summary);
-        if self.arguments().next().is_some() {
-            text += "\n| Argument | Kind | Meaning |\n| --- | --- | --- |\n";
-            for argument in self.arguments() {
-                text += &argument_row(argument);
-            }
+        let rows: String = self.arguments().filter(|arg| self.needs_row(arg)).map(argument_row).collect();
+        if !rows.is_empty() {
+            let _ = write!(text, "\n| Argument | Meaning |\n| --- | --- |\n{rows}");
         }
-        let _ = write!(text, "\nCost: {}.", self.complexity);
+        let _ = write!(text, "\nComplexity: {}.", self.complexity);
         for (applies, sentence) in self.remarks() {
             if applies {
                 let _ = write!(text, " {sentence}");
@@ -31,37 +29,36 @@ impl CommandSpec {
         text
     }
 
+    /// The page leaves out arguments that their name explains, and the options that ADDJOBS shares with ADDJOB.
+    fn needs_row(&self, argument: &ArgDoc) -> bool {
+        const SELF_EXPLANATORY: [&str; 7] = [
+            "the queue",
+            "a job ID",
+            "the job's ID",
+            "the subcommand",
+            "its arguments",
+            "any text",
+            "ignored",
+        ];
+        let is_shared = self.name == "addjobs" && argument.token.is_some_and(|token| token != "BODIES");
+        !is_shared && !SELF_EXPLANATORY.contains(&argument.summary)
+    }
+
     fn remarks(&self) -> [(bool, &'static str); 7] {
         [
-            (self.flags.has(Flags::BLOCKING), "May wait before it answers."),
-            (self.flags.has(Flags::DENYOOM), "Refused with `OOM` when memory is short."),
-            (
-                self.needs_working_aof(),
-                "Refused with `MISCONF` while the append-only file cannot be written.",
-            ),
-            (self.is_allowed_without_auth(), "Runs before the password is given."),
-            (self.is_allowed_while_loading(), "Runs while the append-only file is being loaded."),
-            (self.flags.has(Flags::NO_MULTI), "Not allowed inside `MULTI`."),
-            (self.flags.has(Flags::SECRET), "`MONITOR` and `SLOWLOG` do not show its arguments."),
+            (self.flags.has(Flags::BLOCKING), "May block."),
+            (self.flags.has(Flags::DENYOOM), "Can return `OOM`."),
+            (self.needs_working_aof(), "Can return `MISCONF`."),
+            (self.is_allowed_without_auth(), "Needs no authentication."),
+            (self.is_allowed_while_loading(), "Works while loading."),
+            (self.flags.has(Flags::NO_MULTI), "Not allowed in `MULTI`."),
+            (self.flags.has(Flags::SECRET), "`MONITOR` and `SLOWLOG` hide its arguments."),
         ]
     }
 }
 
 fn argument_row(argument: &ArgDoc) -> String {
-    let kind = match argument.kind {
-        ArgType::Text => "text",
-        ArgType::Integer => "integer",
-        ArgType::Duration => "duration",
-        ArgType::Flag => "word",
-    };
-    let optional = if argument.optional { ", optional" } else { "" };
-    let repeats = if argument.repeats == Repeats::Never { "" } else { ", repeatable" };
-    let name = match (argument.token, argument.kind) {
-        (Some(token), ArgType::Flag) => token.to_owned(),
-        (Some(token), _) => format!("{token} {}", argument.name),
-        (None, _) => argument.name.to_owned(),
-    };
-    format!("| `{}` | {kind}{optional}{repeats} | {} |\n", cell(&name), cell(argument.summary))
+    format!("| `{}` | {} |\n", cell(argument.token.unwrap_or(argument.name)), cell(argument.summary))
 }
 
 /// A bar ends a cell even inside code.
@@ -69,7 +66,7 @@ fn cell(text: &str) -> String {
     text.replace('|', "\\|")
 }
 
-/// The list of commands for README.md: one Markdown table for each group.
+/// The syntax and summary of every command: one Markdown table for each group.
 pub fn readme_table() -> String {
     let mut text = String::new();
     for group in Group::ALL {
@@ -83,12 +80,13 @@ pub fn readme_table() -> String {
     text
 }
 
-/// The list of commands at the beginning of the manual's page of commands, with links to their sections.
+/// The index of docs/reference/commands, which has one page for each group.
 pub fn manual_contents() -> String {
     let mut text = String::from("| Group | Commands |\n| --- | --- |\n");
     for group in Group::ALL {
         let commands = COMMANDS.iter().filter(|spec| spec.group == group);
-        let links = commands.map(|spec| format!("[{}](#{})", spec.name.to_uppercase(), spec.name));
+        let links =
+            commands.map(|spec| format!("[{}]({}.md#{})", spec.name.to_uppercase(), group.word(), spec.name));
         let _ = writeln!(text, "| {} | {} |", group.title(), links.collect::<Vec<_>>().join(" "));
     }
     text

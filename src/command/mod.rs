@@ -1,7 +1,7 @@
 //! The command table, and the way from arguments to requests and from replies to RESP.
 //!
 //! One row per command ([`CommandSpec`]), one file of rows per family. From the rows come dispatch, the check
-//! of the number of arguments, COMMAND with its subcommands, and the commands in README.md and the manual. A command
+//! of the number of arguments, COMMAND with its subcommands, and the command reference. A command
 //! runs in one of two places: the engine, to which its parser hands a typed request, or the shell, which has
 //! the connections and the files. Nothing here touches either; behaviour lives there.
 //!

@@ -12,8 +12,8 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
     ..ArgDoc::required(
         "queue STATE state",
         ArgType::Text,
-        "all jobs of the queue, or with * of all queues, that are waiting, delayed, retrying, working or dead, on all nodes; \
-         FIND text: only those whose key, attributes, last error or beginning of the body contain the text, or the job with this ID",
+        "all waiting, delayed, retrying, working or dead jobs of a queue (* for all), on all nodes; \
+         append FIND text to search IDs, keys, attributes, last errors and the start of bodies",
     )
     .optional()
 };

@@ -11,13 +11,12 @@ pub(super) const QCONF: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::ADMIN),
     group: Group::Queues,
-    summary: "Tells queues what to do, for all nodes, or shows what they were told: SET, GET, DEL, LIST.",
-    complexity: "O(N), N the values set; with a name that ends in *, the queues of this node",
+    summary: "Reads and changes queue policies on all nodes.",
+    complexity: "O(N) in the number of values, or of queues for a prefix",
     args: &[
         ArgDoc::required("subcommand", ArgType::Text, "SET, GET, DEL or LIST"),
-        ArgDoc::required("queue", ArgType::Text, "the queue; with * at its end all whose names begin so")
-            .optional(),
-        ArgDoc::required("field", ArgType::Text, "a field; for SET followed by its value")
+        ArgDoc::required("queue", ArgType::Text, "a queue, or a prefix followed by *").optional(),
+        ArgDoc::required("field", ArgType::Text, "a field, followed by its value for SET")
             .multiple()
             .optional(),
     ],
@@ -30,13 +29,9 @@ pub(super) const QPURGE: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DRAINS),
     group: Group::Queues,
-    summary: "Ends all jobs of a queue that exist now, on all nodes, those too that are away.",
-    complexity: "O(N), N the jobs that wait in the queue on this node",
-    args: &[ArgDoc::required(
-        "queue",
-        ArgType::Text,
-        "the queue; with * at its end all whose names begin so",
-    )],
+    summary: "Deletes all current jobs of a queue on all nodes.",
+    complexity: "O(N) in the queue's length",
+    args: &[ArgDoc::required("queue", ArgType::Text, "a queue, or a prefix followed by *")],
     options: &[WHERE],
     runs: Runs::InEngine(parse_qpurge),
     ..CommandSpec::BASE
@@ -47,31 +42,29 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE,
     group: Group::Queues,
-    summary: "Moves the jobs that wait in a queue, on all nodes, to another one, or dead letters back to their queues.",
-    complexity: "O(1) for the command; the jobs follow in the background, each at the cost of adding one",
+    summary: "Moves waiting jobs on all nodes to another queue, or redrives dead letters.",
+    complexity: "O(1), plus one add per job in the background",
     args: &[
-        ArgDoc::required("queue", ArgType::Text, "the queue in which the jobs wait"),
-        ArgDoc::required(
-            "to",
-            ArgType::Text,
-            "where to; if not given, each dead letter goes back to its queue",
-        )
-        .optional(),
+        ArgDoc::required("queue", ArgType::Text, "the source queue"),
+        ArgDoc::required("to", ArgType::Text, "the destination; default each dead letter's original queue")
+            .optional(),
         ArgDoc {
             token: Some("COUNT"),
-            ..ArgDoc::required("count", ArgType::Integer, "how many at most; all if not given").optional()
+            ..ArgDoc::required("count", ArgType::Integer, "maximum number of jobs; default all").optional()
         },
         ArgDoc {
             token: Some("RATE"),
-            ..ArgDoc::required("jobs", ArgType::Integer, "how many per second; 10,000 if not given")
-                .optional()
+            ..ArgDoc::required("jobs", ArgType::Integer, "jobs per second; default 10,000").optional()
         },
         WHERE,
         ArgDoc {
             token: Some("STATE"),
-            ..ArgDoc::required("state", ArgType::Flag, "tell how far it is").optional()
+            ..ArgDoc::required("state", ArgType::Flag, "report progress").optional()
         },
-        ArgDoc { token: Some("STOP"), ..ArgDoc::required("stop", ArgType::Flag, "stop it").optional() },
+        ArgDoc {
+            token: Some("STOP"),
+            ..ArgDoc::required("stop", ArgType::Flag, "stop the operation").optional()
+        },
     ],
     runs: Runs::InEngine(parse_move),
     ..CommandSpec::BASE

@@ -16,7 +16,7 @@ const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the queue");
 
 const GLOBAL: ArgDoc = ArgDoc {
     token: Some("GLOBAL"),
-    ..ArgDoc::required("global", ArgType::Flag, "ask all nodes, and add up what they say").optional()
+    ..ArgDoc::required("global", ArgType::Flag, "sum over all nodes instead of this one").optional()
 };
 
 /// Whether GLOBAL follows the name of the queue. Any other word is one too many, as for RC1.
@@ -33,8 +33,8 @@ pub(super) const GETJOB: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(2),
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST).and(Flags::BLOCKING),
     group: Group::Queues,
-    summary: "Fetches jobs from the first of some queues that have any, waiting for one if there is none.",
-    complexity: "O(N + M), N the queues named, M the jobs returned",
+    summary: "Fetches jobs from the first non-empty queue, blocking until there is one.",
+    complexity: "O(N + M) for N queues and M jobs",
     options: &GETJOB_DOCS,
     runs: Runs::InEngine(parse_getjob),
     ..CommandSpec::BASE
@@ -43,7 +43,7 @@ pub(super) const GETJOB: CommandSpec = CommandSpec {
 pub(super) const ENQUEUE: CommandSpec = CommandSpec {
     name: "enqueue",
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::DENYOOM).and(Flags::FAST),
-    summary: "Queues jobs now that are not queued.",
+    summary: "Queues delayed, leased, retrying or prepared jobs now.",
     options: &[IN_FORM],
     runs: Runs::InEngine(parse_enqueue),
     ..ON_JOBS
@@ -59,7 +59,7 @@ fn parse_enqueue(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 pub(super) const NACK: CommandSpec = CommandSpec {
     name: "nack",
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::DENYOOM).and(Flags::FAST),
-    summary: "Gives jobs back that a worker could not do, to be delivered again.",
+    summary: "Returns failed jobs for a retry.",
     options: &NACK_DOCS,
     runs: Runs::InEngine(parse_nack),
     ..ON_JOBS
@@ -68,7 +68,7 @@ pub(super) const NACK: CommandSpec = CommandSpec {
 pub(super) const DEQUEUE: CommandSpec = CommandSpec {
     name: "dequeue",
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
-    summary: "Takes jobs out of their queue on this node; they come back at their retry time.",
+    summary: "Removes jobs from this node's queue until their retry time.",
     runs: Runs::InEngine(|args| Ok(Request::Dequeue { ids: arguments::job_ids(args)? })),
     ..ON_JOBS
 };
@@ -76,7 +76,7 @@ pub(super) const DEQUEUE: CommandSpec = CommandSpec {
 const ON_JOBS: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     group: Group::Queues,
-    complexity: "O(N log M), N the number of IDs, M the jobs in their queues",
+    complexity: "O(N log M) for N IDs and queues of M jobs",
     args: &[IDS],
     ..CommandSpec::BASE
 };
@@ -86,7 +86,7 @@ pub(super) const WORKING: CommandSpec = CommandSpec {
     arity: Arity::Exactly(2),
     flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
     group: Group::Queues,
-    summary: "Tells that a worker still works on a job, which postpones its next delivery.",
+    summary: "Renews a job's lease.",
     args: &[ID],
     options: &WORKING_DOCS,
     beyond: 2,
@@ -100,7 +100,7 @@ pub(super) const QLEN: CommandSpec = CommandSpec {
     flags: Flags::READONLY.and(Flags::FAST),
     group: Group::Queues,
     beyond: 1,
-    summary: "Counts the jobs in a queue on this node, or with GLOBAL on all nodes.",
+    summary: "Returns the number of jobs waiting in a queue.",
     args: &[QUEUE, GLOBAL],
     runs: Runs::InEngine(|args| {
         let global = is_global("qlen", &args)?;
@@ -115,11 +115,11 @@ pub(super) const QPEEK: CommandSpec = CommandSpec {
     arity: Arity::Exactly(3),
     flags: Flags::READONLY,
     group: Group::Queues,
-    summary: "Shows jobs at either end of a queue without taking them.",
-    complexity: "O(N), N the jobs shown",
+    summary: "Returns jobs from either end of a queue without fetching them.",
+    complexity: "O(N) in the number of jobs returned",
     args: &[
         QUEUE,
-        ArgDoc::required("count", ArgType::Integer, "how many from the oldest or, negative, from the newest"),
+        ArgDoc::required("count", ArgType::Integer, "how many, oldest first; if negative, newest first"),
     ],
     runs: Runs::InEngine(|args| {
         let count = arguments::integer(args.at(2))?;
@@ -134,7 +134,7 @@ pub(super) const QSTAT: CommandSpec = CommandSpec {
     flags: Flags::READONLY.and(Flags::FAST),
     group: Group::Queues,
     beyond: 1,
-    summary: "Tells everything that this node knows about a queue, or with GLOBAL what all nodes do.",
+    summary: "Returns a queue's statistics, or null.",
     args: &[QUEUE, GLOBAL],
     runs: Runs::InEngine(|args| {
         let global = is_global("qstat", &args)?;
@@ -149,13 +149,13 @@ pub(super) const PAUSE: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY.and(Flags::FAST),
     group: Group::Queues,
-    summary: "Stops jobs from entering or leaving a queue, lets them again, or tells which it is.",
+    summary: "Pauses or resumes a queue's input or output, and returns its state.",
     args: &[
         QUEUE,
         ArgDoc::required(
             "in|out|all|none|state|bcast",
             ArgType::Text,
-            "the new state, nothing new with state only; bcast for all nodes",
+            "the new state; state only reads it, and bcast applies it to all nodes",
         )
         .multiple(),
     ],
@@ -174,12 +174,12 @@ struct GetJobOptions {
 }
 
 static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
-    OptionRow::flag("NOHANG", "nohang", "do not wait when there is no job", |options| options.no_hang = true),
+    OptionRow::flag("NOHANG", "nohang", "return null instead of blocking", |options| options.no_hang = true),
     OptionRow::value(
         "TIMEOUT",
         "ms-timeout",
         ArgType::Integer,
-        "how long to wait for a job, 0 or nothing for ever",
+        "how long to block; default 0, which is indefinitely",
         |options, value| {
             options.timeout = arguments::timeout(value)?;
             Ok(())
@@ -189,7 +189,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
         "COUNT",
         "count",
         ArgType::Integer,
-        "how many jobs to return at most, 1 if not given; never more than one after waiting",
+        "maximum number of jobs; default 1, and always 1 after blocking",
         |options, value| {
             let count = arguments::integer(value).ok().and_then(|count| u64::try_from(count).ok());
             options.count = count.filter(|count| *count > 0).ok_or(CommandError::CountNotPositive)?;
@@ -199,23 +199,23 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
     OptionRow::flag(
         "WITHCOUNTERS",
         "withcounters",
-        "tell how often each job was given back and delivered again",
+        "include the counts of NACKs and other redeliveries",
         |options| options.with.counters = true,
     ),
-    OptionRow::flag("WITHATTRS", "withattrs", "tell the attributes of each job too", |options| {
+    OptionRow::flag("WITHATTRS", "withattrs", "include attributes", |options| {
         options.with.extras = true;
     }),
     OptionRow::flag(
         "WITHTOKEN",
         "withtoken",
-        "tell a number that grows with each delivery in a group; 0 without a group",
+        "include a fencing token; 0 for jobs without a group",
         |options| options.with.token = true,
     ),
     OptionRow::value(
         "LEASE",
         "duration",
         ArgType::Duration,
-        "how long the worker needs for a job at most; the job's RETRY if not given",
+        "lease duration; default the job's RETRY",
         |options, value| {
             options.lease = Some(lease(value)?);
             Ok(())
@@ -224,7 +224,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
     OptionRow::rest(
         "FROM",
         "queue",
-        "the queues, visited in this order; or PATTERN and the beginning of their names with a `*`, as in `FROM PATTERN news.*`",
+        "queues in order of preference, or a prefix, as in `FROM PATTERN news.*`",
         |options, first| {
             options.first_queue = Some(first);
         },
@@ -283,7 +283,7 @@ static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 2] = [
         "FOR",
         "duration",
         ArgType::Duration,
-        "how much more time the worker needs; the job's RETRY if not given",
+        "lease duration; default the job's RETRY",
         |options, value| {
             options.lease = Some(lease(value)?);
             Ok(())
@@ -321,16 +321,16 @@ static NACK_OPTIONS: [OptionRow<NackOptions>; 4] = [
         "DELAY",
         "duration",
         ArgType::Duration,
-        "how long the jobs wait before they are delivered again; their queue decides if not given",
+        "time before the retry; default the queue's backoff",
         |options, value| {
             options.delay = Some(arguments::duration(value, CommandError::DelayNotADuration)?);
             Ok(())
         },
     ),
-    OptionRow::place("REASON", "text", "what went wrong, for those who look at the jobs", |options, at| {
+    OptionRow::place("REASON", "text", "an error message, shown by SHOW as last-error", |options, at| {
         options.reason = Some(at);
     }),
-    OptionRow::flag("DEAD", "dead", "nobody can do these jobs: they become dead letters", |options| {
+    OptionRow::flag("DEAD", "dead", "dead-letter the jobs instead", |options| {
         options.dead = true;
     }),
     OptionRow::value("TOKEN", TOKEN.name, TOKEN.kind, TOKEN.summary, |options, value| {

@@ -7,8 +7,7 @@ use crate::engine::{Global, JScan, JScanReply, JobStates, QScan, Request, ScanBu
 use crate::types::{Args, Filter};
 
 const CURSOR: ArgDoc =
-    ArgDoc::required("cursor", ArgType::Integer, "where to go on, as the last call told; 0 to start")
-        .optional();
+    ArgDoc::required("cursor", ArgType::Integer, "the cursor from the previous call; 0 to start").optional();
 
 /// Elements after which one call stops, unless told otherwise.
 const DEFAULT_COUNT: i64 = 100;
@@ -18,8 +17,8 @@ pub(super) const QSCAN: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY,
     group: Group::Queues,
-    summary: "Lists the queues of this node, or with GLOBAL of all nodes, piece by piece.",
-    complexity: "O(N) for each call, N its COUNT; all queues with BUSYLOOP",
+    summary: "Iterates over queues.",
+    complexity: "O(COUNT) per call",
     args: &[CURSOR],
     options: &QSCAN_DOCS,
     runs: Runs::InEngine(parse_qscan),
@@ -31,8 +30,8 @@ pub(super) const JSCAN: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY,
     group: Group::Jobs,
-    summary: "Lists the jobs of this node, piece by piece.",
-    complexity: "O(N) for each call, N its COUNT; all jobs with BUSYLOOP",
+    summary: "Iterates over this node's jobs.",
+    complexity: "O(COUNT) per call",
     args: &[CURSOR],
     options: &JSCAN_DOCS,
     runs: Runs::InEngine(parse_jscan),
@@ -77,39 +76,27 @@ struct QScanOptions {
     global: bool,
 }
 
-const COUNT_HELP: &str = "after about how many elements to stop, 100 if not given";
-const BUSYLOOP_HELP: &str = "go through everything in this one call";
+const COUNT_HELP: &str = "approximate page size; default 100";
+const BUSYLOOP_HELP: &str = "scan everything in one call, blocking the server";
 
 static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
     OptionRow::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
         options.walk.set_count(value)
     }),
     OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.walk.busy_loop = true),
-    OptionRow::value(
-        "MINLEN",
-        "length",
-        ArgType::Integer,
-        "only queues at least so long",
-        |options, value| {
-            options.min_len = filter(value)?;
-            Ok(())
-        },
-    ),
-    OptionRow::value(
-        "MAXLEN",
-        "length",
-        ArgType::Integer,
-        "only queues at most so long",
-        |options, value| {
-            options.max_len = filter(value)?;
-            Ok(())
-        },
-    ),
+    OptionRow::value("MINLEN", "length", ArgType::Integer, "minimum queue length", |options, value| {
+        options.min_len = filter(value)?;
+        Ok(())
+    }),
+    OptionRow::value("MAXLEN", "length", ArgType::Integer, "maximum queue length", |options, value| {
+        options.max_len = filter(value)?;
+        Ok(())
+    }),
     OptionRow::value(
         "IMPORTRATE",
         "rate",
         ArgType::Integer,
-        "only queues that get at least so many jobs per second from other nodes",
+        "minimum jobs imported per second",
         |options, value| {
             options.import_rate = filter(value)?;
             Ok(())
@@ -118,7 +105,7 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
     OptionRow::flag(
         "GLOBAL",
         "global",
-        "the queues of all nodes, with their figures added up; only COUNT goes with it",
+        "scan all nodes and include statistics; combines only with COUNT",
         |options| options.global = true,
     ),
 ];
@@ -170,8 +157,7 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
         "STATE",
         "wait-repl|active|queued|acked|done|delayed|retrying|working",
         ArgType::Text,
-        "only jobs in one of these states; done: what jobs with KEEP have left; the last three are parts of active: those that \
-         wait for the end of their delay, or of a pause after a worker could not do them, and those that workers have",
+        "only jobs in these states; done lists retained outcomes, and the last three subdivide active",
         |options: &mut JScanOptions, value| {
             if options.states.insert(value) { Ok(()) } else { Err(CommandError::BadJobState) }
         },
@@ -181,7 +167,7 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
         "REPLY",
         "id|all",
         ArgType::Text,
-        "only the ID of each job, or everything that SHOW tells; the ID if not given",
+        "return IDs (the default) or the fields of SHOW",
         |options, value| {
             options.reply = if value.eq_ignore_ascii_case(b"id") {
                 JScanReply::Id
@@ -197,7 +183,7 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
         "WHERE",
         "filter",
         ArgType::Text,
-        "only jobs whose attributes pass, as in \"region = eu AND total > 100\"",
+        "only jobs whose attributes match, such as \"region = eu AND total > 100\"",
         |options, value| {
             options.filter = Some(Box::new(arguments::filter(value)?));
             Ok(())

@@ -3,9 +3,8 @@
 
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, ShellCommand};
 
-const SUBCOMMAND: ArgDoc = ArgDoc::required("subcommand", ArgType::Text, "what to do");
-const ARGUMENTS: ArgDoc =
-    ArgDoc::required("argument", ArgType::Text, "what the subcommand needs").multiple().optional();
+const SUBCOMMAND: ArgDoc = ArgDoc::required("subcommand", ArgType::Text, "the subcommand");
+const ARGUMENTS: ArgDoc = ArgDoc::required("argument", ArgType::Text, "its arguments").multiple().optional();
 
 const BASE: CommandSpec = CommandSpec { group: Group::Server, ..CommandSpec::BASE };
 
@@ -13,14 +12,10 @@ pub(super) const INFO: CommandSpec = CommandSpec {
     name: "info",
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY.and(Flags::LOADING),
-    summary: "Reports the state of the server, section by section.",
-    args: &[ArgDoc::required(
-        "section",
-        ArgType::Text,
-        "a section, or all; all but commandstats if none is given",
-    )
-    .multiple()
-    .optional()],
+    summary: "Returns server statistics.",
+    args: &[ArgDoc::required("section", ArgType::Text, "a section, or all; default all except commandstats")
+        .multiple()
+        .optional()],
     runs: Runs::InShell(ShellCommand::Info),
     ..BASE
 };
@@ -29,12 +24,12 @@ pub(super) const SHUTDOWN: CommandSpec = CommandSpec {
     name: "shutdown",
     arity: Arity::AtLeast(1),
     flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::LOADING).and(Flags::NO_MULTI),
-    summary: "Ends the server in good order.",
-    complexity: "O(1); with REWRITE-AOF O(N), N the jobs of this node",
+    summary: "Syncs the AOF and stops the server.",
+    complexity: "O(1); O(N) in the number of jobs with REWRITE-AOF",
     args: &[
         ArgDoc {
             token: Some("REWRITE-AOF"),
-            ..ArgDoc::required("rewrite-aof", ArgType::Flag, "write a fresh append-only file first")
+            ..ArgDoc::required("rewrite-aof", ArgType::Flag, "rewrite the AOF first")
         }
         .optional(),
         ArgDoc {
@@ -51,7 +46,7 @@ pub(super) const ACL: CommandSpec = CommandSpec {
     name: "acl",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::SECRET),
-    summary: "Tells and changes the users, and what each may do.",
+    summary: "Manages users and their permissions.",
     args: &[
         ArgDoc::required(
             "subcommand",
@@ -68,7 +63,7 @@ pub(super) const MONITOR: CommandSpec = CommandSpec {
     name: "monitor",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::NO_MULTI),
-    summary: "Shows every command that any client runs from now on.",
+    summary: "Streams every command that the server runs.",
     runs: Runs::InShell(ShellCommand::Monitor),
     ..BASE
 };
@@ -77,8 +72,8 @@ pub(super) const DEBUG: CommandSpec = CommandSpec {
     name: "debug",
     arity: Arity::AtLeast(2),
     flags: Flags::ADMIN,
-    summary: "Helps tests: FLUSHALL deletes all jobs and queues of this node; others sleep, reload, restart.",
-    complexity: "O(N) for FLUSHALL and LOADAOF, N the jobs of this node",
+    summary: "Runs a testing command, such as FLUSHALL.",
+    complexity: "O(N) in the number of jobs for FLUSHALL and LOADAOF",
     args: &[SUBCOMMAND, ARGUMENTS],
     runs: Runs::InShell(ShellCommand::Debug),
     ..BASE
@@ -89,7 +84,7 @@ pub(super) const CONFIG: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::ADMIN),
     summary: "Reads and changes the configuration: GET, SET, RESETSTAT, REWRITE.",
-    complexity: "O(N), N the configuration parameters",
+    complexity: "O(N) in the number of parameters",
     args: &[SUBCOMMAND, ARGUMENTS],
     runs: Runs::InShell(ShellCommand::Config),
     ..BASE
@@ -99,8 +94,8 @@ pub(super) const CLIENT: CommandSpec = CommandSpec {
     name: "client",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::WHILE_LOADING),
-    summary: "Looks at connections and manages them: LIST, INFO, ID, KILL, PAUSE, UNPAUSE, GETNAME, SETNAME and others.",
-    complexity: "O(N) for LIST and KILL, N the connections",
+    summary: "Manages connections: LIST, INFO, ID, KILL, PAUSE, UNPAUSE, GETNAME, SETNAME and others.",
+    complexity: "O(N) in the number of connections for LIST and KILL",
     args: &[SUBCOMMAND, ARGUMENTS],
     runs: Runs::InShell(ShellCommand::Client),
     ..BASE
@@ -110,8 +105,8 @@ pub(super) const SLOWLOG: CommandSpec = CommandSpec {
     name: "slowlog",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY,
-    summary: "Shows the commands that took longest to run: GET, LEN, RESET.",
-    complexity: "O(N), N the entries returned",
+    summary: "Reads the log of slow commands: GET, LEN, RESET.",
+    complexity: "O(N) in the number of entries returned",
     args: &[SUBCOMMAND, ARGUMENTS],
     runs: Runs::InShell(ShellCommand::Slowlog),
     ..BASE
@@ -121,7 +116,7 @@ pub(super) const TIME: CommandSpec = CommandSpec {
     name: "time",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::FAST),
-    summary: "Tells the server's clock in seconds and microseconds.",
+    summary: "Returns the server's time in seconds and microseconds.",
     runs: Runs::InShell(ShellCommand::Time),
     ..BASE
 };
@@ -130,8 +125,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "command",
     arity: Arity::Any,
     flags: Flags::READONLY.and(Flags::LOADING),
-    summary: "Describes the commands of this server: nothing, COUNT, INFO, LIST or DOCS.",
-    complexity: "O(N), N the commands described",
+    summary: "Describes commands: COUNT, INFO, LIST, DOCS.",
+    complexity: "O(N) in the number of commands",
     args: &[
         SUBCOMMAND.optional(),
         ArgDoc::required("name", ArgType::Text, "a command").multiple().optional(),
@@ -144,7 +139,7 @@ pub(super) const LATENCY: CommandSpec = CommandSpec {
     name: "latency",
     arity: Arity::AtLeast(2),
     flags: Flags::READONLY.and(Flags::ADMIN).and(Flags::LOADING),
-    summary: "Shows when the server was slow and at what: LATEST, HISTORY, GRAPH, DOCTOR, RESET.",
+    summary: "Reports latency spikes: LATEST, HISTORY, GRAPH, DOCTOR, RESET.",
     args: &[SUBCOMMAND, ARGUMENTS],
     runs: Runs::InShell(ShellCommand::Latency),
     ..BASE
@@ -154,8 +149,8 @@ pub(super) const BGREWRITEAOF: CommandSpec = CommandSpec {
     name: "bgrewriteaof",
     arity: Arity::Exactly(1),
     flags: Flags::READONLY.and(Flags::ADMIN),
-    summary: "Writes a fresh, shorter append-only file in the background.",
-    complexity: "O(1); the work in the background O(N), N the jobs of this node",
+    summary: "Compacts the AOF in the background.",
+    complexity: "O(N) in the number of jobs, in the background",
     runs: Runs::InShell(ShellCommand::Bgrewriteaof),
     ..BASE
 };

@@ -216,7 +216,7 @@ pub enum Group {
 }
 
 impl Group {
-    /// All, in the order of README.md.
+    /// All, in the order of the command reference.
     pub const ALL: [Group; 6] =
         [Group::Jobs, Group::Queues, Group::Cluster, Group::Server, Group::Connection, Group::Transactions];
 

@@ -253,13 +253,13 @@ fn command_docs_are_maps_with_arguments() {
             summary.len()
         )
     };
-    let summary = "Shows jobs at either end of a queue without taking them.";
+    let summary = "Returns jobs from either end of a queue without fetching them.";
     let expected = format!(
         "%1|$5|qpeek|%5|$7|summary|${}|{summary}|$5|since|$5|0.1.0|$5|group|$6|queues|\
-         $10|complexity|$22|O(N), N the jobs shown|$9|arguments|*2|{}{}",
+         $10|complexity|$35|O(N) in the number of jobs returned|$9|arguments|*2|{}{}",
         summary.len(),
         argument("queue", "string", "the queue"),
-        argument("count", "integer", "how many from the oldest or, negative, from the newest"),
+        argument("count", "integer", "how many, oldest first; if negative, newest first"),
     );
     assert_eq!(encoded(&docs, Protocol::Resp3), expected);
     let flat = encoded(&docs, Protocol::Resp2);
@@ -281,9 +281,9 @@ fn the_readme_lists_every_command_once_with_its_syntax() {
     }
     for line in [
         "### Jobs",
-        "| `SHOW id [WORKER] [KEY queue key]` | Tells everything that this node knows about a job. |",
-        "| `HELLO [protocol-version] [AUTH username password] [SETNAME name]` | Tells which nodes there are; with \
-         a protocol version, sets up the connection of a Redis client. |",
+        "| `SHOW id [WORKER] [KEY queue key]` | Returns this node's state of a job, or null. |",
+        "| `HELLO [protocol-version] [AUTH username password] [SETNAME name]` | Lists the cluster's nodes or, with \
+         a protocol version, performs the Redis handshake. |",
     ] {
         assert!(text.lines().any(|other| other == line), "{line}\nin\n{text}");
     }

@@ -6,9 +6,8 @@ use super::{CommandError, arguments};
 use crate::engine::{ReadKept, ReplayJobs, Request, TopicRequest};
 use crate::types::{Args, Ctime, Filter, parse_instant};
 
-const TOPIC: ArgDoc =
-    ArgDoc::required("topic", ArgType::Text, "the topic; with * at its end all queues whose names begin so");
-const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the queue that gets the jobs");
+const TOPIC: ArgDoc = ArgDoc::required("topic", ArgType::Text, "a topic, or a prefix followed by *");
+const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the receiving queue");
 
 /// How a filter is documented wherever it is an option.
 pub(super) const WHERE: ArgDoc = ArgDoc {
@@ -16,7 +15,7 @@ pub(super) const WHERE: ArgDoc = ArgDoc {
     ..ArgDoc::required(
         "filter",
         ArgType::Text,
-        "only jobs whose attributes pass, as in \"region = eu AND total > 100\"",
+        "only jobs whose attributes match, such as \"region = eu AND total > 100\"",
     )
     .optional()
 };
@@ -28,8 +27,8 @@ pub(super) const QBIND: CommandSpec = CommandSpec {
     flags: Flags::WRITE,
     group: Group::Queues,
     since: "0.2.0",
-    summary: "Makes a queue a topic, whose jobs go to the queues that are bound to it, on all nodes.",
-    complexity: "O(N), N the bindings of the topic",
+    summary: "Binds a queue to a topic, so that it receives the topic's jobs.",
+    complexity: "O(N) in the topic's bindings",
     args: &[TOPIC, QUEUE],
     options: &[WHERE],
     runs: Runs::InEngine(parse_qbind),
@@ -38,7 +37,7 @@ pub(super) const QBIND: CommandSpec = CommandSpec {
 
 pub(super) const QUNBIND: CommandSpec = CommandSpec {
     name: "qunbind",
-    summary: "Ends a binding, on all nodes. Jobs that the queue has got stay there.",
+    summary: "Removes a binding; jobs already in the queue stay.",
     beyond: 0,
     options: &[],
     runs: Runs::InEngine(|args| {
@@ -54,8 +53,8 @@ pub(super) const QBINDINGS: CommandSpec = CommandSpec {
     arity: Arity::Exactly(1),
     beyond: 1,
     flags: Flags::READONLY,
-    summary: "Lists bindings: topic, queue and filter of each.",
-    complexity: "O(N), N the values that queues were told",
+    summary: "Lists bindings as topic, queue and filter.",
+    complexity: "O(N) in the number of policy values",
     args: &[TOPIC.optional()],
     options: &[],
     runs: Runs::InEngine(|args| {
@@ -98,7 +97,7 @@ static RANGE_OPTIONS: [OptionRow<RangeOptions>; 6] = [
         "COUNT",
         "count",
         ArgType::Integer,
-        "about how many, 100 if not given",
+        "approximate page size; default 100",
         |options, value| {
             let count = arguments::integer(value).ok().and_then(|count| u32::try_from(count).ok());
             options.count =
@@ -110,38 +109,27 @@ static RANGE_OPTIONS: [OptionRow<RangeOptions>; 6] = [
         "FROM",
         "time",
         ArgType::Text,
-        "jobs that were created then or later: a date, milliseconds since 1970, or a `ctime`; all if not given",
+        "earliest creation time: a date, Unix milliseconds or a `ctime`",
         |options, value| {
             options.from = created_at(value)?;
             Ok(())
         },
     ),
-    OptionRow::value(
-        "TO",
-        "time",
-        ArgType::Text,
-        "jobs that were created then or earlier; until now if not given",
-        |options, value| {
-            options.to = created_at(value)?;
-            Ok(())
-        },
-    ),
+    OptionRow::value("TO", "time", ArgType::Text, "latest creation time; default now", |options, value| {
+        options.to = created_at(value)?;
+        Ok(())
+    }),
     OptionRow::value("WHERE", "filter", ArgType::Text, WHERE.summary, |options, value| {
         options.filter = Some(arguments::filter(value)?);
         Ok(())
     }),
-    OptionRow::place(
-        "INTO",
-        "queue",
-        "the queue that gets them; the same one if not given",
-        |options, at| {
-            options.into = Some(at);
-        },
-    ),
+    OptionRow::place("INTO", "queue", "the destination; default the same queue", |options, at| {
+        options.into = Some(at);
+    }),
     OptionRow::place(
         "NAME",
         "name",
-        "of the replay: within a day, replays with the same name deliver no job twice",
+        "replays with the same name add each job once within a day",
         |options, at| options.name = Some(at),
     ),
 ];
@@ -151,10 +139,12 @@ static REPLAY_DOCS: [ArgDoc; 7] = {
     let [_, from, to, filter, into, name] = options::docs(&RANGE_OPTIONS);
     let state = ArgDoc {
         token: Some("STATE"),
-        ..ArgDoc::required("state", ArgType::Flag, "tell how far it is").optional()
+        ..ArgDoc::required("state", ArgType::Flag, "report progress").optional()
     };
-    let stop =
-        ArgDoc { token: Some("STOP"), ..ArgDoc::required("stop", ArgType::Flag, "stop it").optional() };
+    let stop = ArgDoc {
+        token: Some("STOP"),
+        ..ArgDoc::required("stop", ArgType::Flag, "stop the operation").optional()
+    };
     [from, to, filter, into, name, state, stop]
 };
 
@@ -177,8 +167,8 @@ pub(super) const QREAD: CommandSpec = CommandSpec {
     arity: Arity::AtLeast(2),
     beyond: 0,
     flags: Flags::READONLY.and(Flags::BLOCKING).and(Flags::NO_MULTI),
-    summary: "Reads jobs that are over and were kept, of all nodes, in order of creation, without taking them.",
-    complexity: "O(N log M), N the jobs returned, M the jobs kept",
+    summary: "Reads retained jobs from all nodes in order of creation.",
+    complexity: "O(N log M) for N jobs returned and M retained",
     args: &[KEPT_QUEUE],
     options: &QREAD_DOCS,
     runs: Runs::InEngine(|args| {
@@ -190,15 +180,14 @@ pub(super) const QREAD: CommandSpec = CommandSpec {
     ..QBIND
 };
 
-const KEPT_QUEUE: ArgDoc =
-    ArgDoc::required("queue", ArgType::Text, "the queue, which was told to keep bodies");
+const KEPT_QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "a queue with keep-body");
 
 pub(super) const REPLAY: CommandSpec = CommandSpec {
     name: "replay",
     arity: Arity::AtLeast(2),
     beyond: 0,
-    summary: "Delivers jobs again that are over and were kept.",
-    complexity: "O(1) for the command; the jobs follow in the background, each at the cost of adding one with a key",
+    summary: "Delivers retained jobs again.",
+    complexity: "O(1), plus one keyed add per job in the background",
     args: &[KEPT_QUEUE],
     options: &REPLAY_DOCS,
     runs: Runs::InEngine(parse_replay),

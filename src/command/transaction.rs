@@ -12,7 +12,7 @@ const BASE: CommandSpec = CommandSpec {
 
 pub(super) const MULTI: CommandSpec = CommandSpec {
     name: "multi",
-    summary: "Queues the commands that follow, to be run together by EXEC.",
+    summary: "Starts queuing commands for EXEC.",
     runs: Runs::InShell(ShellCommand::Multi),
     ..BASE
 };
@@ -20,15 +20,15 @@ pub(super) const MULTI: CommandSpec = CommandSpec {
 pub(super) const EXEC: CommandSpec = CommandSpec {
     name: "exec",
     flags: Flags::READONLY.and(Flags::AT_ONCE),
-    summary: "Runs the commands queued since MULTI and returns all their replies.",
-    complexity: "That of the commands",
+    summary: "Runs the queued commands and returns their replies.",
+    complexity: "that of the commands",
     runs: Runs::InShell(ShellCommand::Exec),
     ..BASE
 };
 
 pub(super) const DISCARD: CommandSpec = CommandSpec {
     name: "discard",
-    summary: "Forgets the commands queued since MULTI.",
+    summary: "Discards the queued commands.",
     runs: Runs::InShell(ShellCommand::Discard),
     ..BASE
 };
@@ -36,7 +36,7 @@ pub(super) const DISCARD: CommandSpec = CommandSpec {
 pub(super) const WATCH: CommandSpec = CommandSpec {
     name: "watch",
     arity: Arity::AtLeast(2),
-    summary: "Does nothing, since nothing that can be watched ever changes.",
+    summary: "Does nothing; for Redis compatibility.",
     args: &[ArgDoc::required("key", ArgType::Text, "ignored").multiple()],
     runs: Runs::InShell(ShellCommand::Watch),
     ..BASE
@@ -45,7 +45,7 @@ pub(super) const WATCH: CommandSpec = CommandSpec {
 pub(super) const UNWATCH: CommandSpec = CommandSpec {
     name: "unwatch",
     flags: Flags::READONLY.and(Flags::FAST),
-    summary: "Does nothing, since nothing is ever watched.",
+    summary: "Does nothing; for Redis compatibility.",
     runs: Runs::InShell(ShellCommand::Unwatch),
     ..BASE
 };

@@ -4,7 +4,7 @@ use super::reference::default_text;
 use super::table::Group;
 use super::{Change, Setting};
 
-/// Every parameter with its default and its explanation, in Markdown, for docs/manual/configuration.md.
+/// Every parameter with its default and its explanation, in Markdown, for docs/reference/configuration.md.
 pub fn manual() -> String {
     let mut text = String::new();
     for section in Setting::GROUPS {
@@ -14,14 +14,14 @@ pub fn manual() -> String {
 }
 
 fn section_text(section: &Group) -> String {
-    let mut text = format!("### {}\n", section.title);
+    let mut text = format!("## {}\n", section.title);
     for parameter in section.parameters {
         let change = match parameter.change() {
-            Change::AtStart => "changes with a restart",
-            Change::AtRunTime => "changes with a restart or `CONFIG SET`",
+            Change::AtStart => " Requires a restart.",
+            Change::AtRunTime => "",
         };
         let (name, default) = (parameter.name(), default_text(*parameter));
-        text += &format!("\n#### {name}\n\nDefault: `{name} {default}`; {change}.\n\n");
+        text += &format!("\n### {name}\n\nDefault: `{default}`.{change}\n\n");
         for line in parameter.doc() {
             let line = line.trim();
             match line.strip_prefix("Example: ") {

@@ -25,15 +25,15 @@ pub(super) fn help() -> String {
     let mut text = String::from(
         "Usage: disque-server [FILE | -] [--directive value ...] ...\n       \
          disque-server -v | --version | -h | --help\n\n\
-         Reads its configuration from FILE, or from the standard input for '-'; directives on the\n\
-         command line come after those of the file and win. Without any of them the defaults hold.\n\n\
-         Often used directives, with their defaults:\n\n",
+         Reads its configuration from FILE, or from standard input for '-'. Directives on the\n\
+         command line override those in the file.\n\n\
+         Common directives, with their defaults:\n\n",
     );
     for parameter in OFTEN_USED {
         let value = default_text(*parameter);
         text += &format!("  --{} {value}\n     {}\n", parameter.name(), parameter.doc()[0]);
     }
-    text += "\nAll directives are explained in disque.conf, which comes with the server.\n\n\
+    text += "\nSee disque.conf for all directives.\n\n\
              Examples:\n  \
              disque-server                          (the defaults: port 7711 on all addresses)\n  \
              disque-server /etc/disque/disque.conf\n  \

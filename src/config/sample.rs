@@ -19,27 +19,26 @@ pub fn sample() -> String {
 const SAMPLE_HEAD: &str = "\
 # disque.conf: all directives of disque-server, with their defaults.
 #
-# Start the server with the path of this file: disque-server /path/to/disque.conf
-# As it is, it means the same as no file. Change what you need; what you remove goes back to its default.
+# Usage: disque-server /path/to/disque.conf
+# Unchanged, this file is equivalent to no file.
 #
-# One directive a line: its name, then its values, separated by blanks. A value with blanks, or an empty
-# one, stands in quotes. Names and words like yes ignore case. Later lines win over earlier ones, and options
-# of the command line, such as --port 7712, over all lines. Only whole lines can be comments. Mistakes are
-# not guessed around: a name, number or unit that does not exist keeps the server from starting, and the
-# error says where.
+# Each line holds a directive and its values, separated by spaces. Quote values that are empty or contain
+# spaces. Names and keywords are case-insensitive. Later lines override earlier ones, and command line
+# options such as --port 7712 override the file. Comments must be on their own line. An unknown name or an
+# invalid value prevents startup.
 #
-# Sizes take units: 1k is 1000 bytes, 1kb 1024, 1m 1000 x 1000, 1mb 1024 x 1024, and so on with g and gb.
+# Sizes take units: k, m and g are powers of 1000; kb, mb and gb are powers of 1024.
 ";
 
 const SAMPLE_TAIL: &str = "
 # ==== Other directives ====
 
-# Read another file here. A relative path starts from the directory dir that was set above.
-# Example, for what differs between machines:
+# Read another file here. A relative path starts from the dir set above.
+# Example:
 #include /etc/disque/local.conf
 
-# Give a command another name, or, with \"\", none at all. May be repeated.
-# Example, to take DEBUG away:
+# Rename a command, or disable it with \"\". May be repeated.
+# Example:
 #rename-command DEBUG \"\"
 ";
 
@@ -51,8 +50,8 @@ fn sample_section(section: &Group) -> String {
             text += &format!("#{line}\n");
         }
         text += match parameter.change() {
-            Change::AtStart => "# Changes with a restart.\n",
-            Change::AtRunTime => "# Changes with a restart or CONFIG SET.\n",
+            Change::AtStart => "# Requires a restart.\n",
+            Change::AtRunTime => "# Can be changed with CONFIG SET.\n",
         };
         let comment = if Configuration::default().write(*parameter).is_none() { "#" } else { "" };
         text += &format!("{comment}{} {}\n", parameter.name(), default_text(*parameter));

@@ -1,4 +1,4 @@
-//! The node's one time axis: Unix milliseconds that never go back and never jump (docs/protocol/differences.md, "clock").
+//! The node's one time axis: Unix milliseconds that never go back and never jump (docs/migration/from-rc1.md, "Timers").
 //!
 //! It starts at the wall clock and moves with the monotonic one. When the two drift apart, because the wall
 //! clock was set or the machine's crystals disagree, it is drawn towards the wall clock slowly: timers then run

@@ -2,7 +2,7 @@
 //!
 //! An argument is a run of bytes without blanks, optionally ending in one quoted part. Inside double quotes
 //! `\n \r \t \b \a \xHH` are control bytes and any other `\c` is `c`; inside single quotes only `\'` is
-//! special. A closing quote must be followed by a blank or the end (docs/protocol/clients.md). Every other byte stands
+//! special. A closing quote must be followed by a blank or the end (docs/internals/protocol/clients.md). Every other byte stands
 //! for itself, NUL included, and `""` is an argument like any other.
 
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Requests out of the bytes that a connection has read, as they come.
 //!
-//! A request is either `*<argc>` followed by that many strings, or a line (docs/protocol/clients.md). The reader does
+//! A request is either `*<argc>` followed by that many strings, or a line (docs/internals/protocol/clients.md). The reader does
 //! not own the connection's buffer: it remembers how far it has understood it and where the arguments lie.
 //! The exception are arguments of [`LARGE_FROM`] bytes and more that are still on their way: each becomes a
 //! block of its own, which the socket is read into directly and which later becomes a job's body, so that

@@ -39,7 +39,7 @@ pub struct JobImage<'a> {
     /// The number of its state at the sender, at most 15. Whoever reads a message ignores
     /// it; in a file, 2 says that the job was queued.
     pub state: u8,
-    /// What the sender has told the others: the flags of docs/protocol/bus.md, those without a name included.
+    /// What the sender has told the others: the flags of docs/internals/protocol/bus.md, those without a name included.
     pub flags: u8,
     /// Copies asked for.
     pub replicate: u16,

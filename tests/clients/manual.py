@@ -13,7 +13,7 @@ import tempfile
 
 HERE = pathlib.Path(__file__).parent
 SOURCE = HERE.parent.parent
-PAGES = ["README.md", "docs/manual/clients.md"]
+PAGES = ["README.md", "docs/guides/clients.md"]
 SECONDS = 100
 
 

@@ -3,14 +3,14 @@
 //! The blocks of a page are one session of bash in a directory of its own, with the programs of this build in its path and
 //! `utils` at hand. A line `<!-- server -->` before the first block has a server running on port 7711. Ports are others
 //! than on the page; numbers of four digits and more, IDs and the width of blanks may differ. An ID in a command stands for the
-//! one that the same earlier command shows in this run.
+//! one that the same earlier command shows in this run. A line `<!-- new session -->` starts another session on the page.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::examples;
-use crate::pages::{self, Exchange, Piece};
+use crate::pages::{self, Block, Exchange, Piece};
 use crate::support::{Scratch, Server};
 
 const PROMPT: &str = "$ ";
@@ -24,38 +24,43 @@ fn every_session_of_the_manual_happens_as_shown() {
     let mut faults = Vec::new();
     let mut ran = 0;
     let _turn = pages::turn();
-    for page in pages::manual() {
-        let text = pages::read(&page);
-        let mut pieces = pages::pieces(&text);
-        let blocks = pieces.iter().filter_map(|piece| match piece {
-            Piece::Block(block) if block.language == "console" => Some(pages::exchanges(block, PROMPT)),
-            _ => None,
-        });
-        let mut session: Vec<Exchange> = blocks.flatten().collect();
-        if session.is_empty() {
-            continue;
-        }
-        ran += 1;
-        faults
-            .extend(play(&mut session, text.contains("<!-- server -->")).map(|why| format!("{page}: {why}")));
-        if pages::updating() {
-            let mut session = session.into_iter();
-            for piece in &mut pieces {
-                if let Piece::Block(block) = piece
-                    && block.language == "console"
-                {
-                    let count = pages::exchanges(block, PROMPT).len();
-                    let lines = session.by_ref().take(count).flat_map(|exchange| {
-                        std::iter::once(format!("{PROMPT}{}", exchange.command)).chain(exchange.shown)
-                    });
-                    block.lines = lines.collect();
-                }
+    for page in pages::all() {
+        let mut pieces = pages::pieces(&pages::read(&page));
+        for part in pieces.split_mut(|piece| is_line(piece, "<!-- new session -->")) {
+            let wants_server = part.iter().any(|piece| is_line(piece, "<!-- server -->"));
+            let mut session: Vec<Exchange> =
+                blocks(part).flat_map(|block| pages::exchanges(block, PROMPT)).collect();
+            if session.is_empty() {
+                continue;
             }
+            ran += 1;
+            faults.extend(play(&mut session, wants_server).map(|why| format!("{page}: {why}")));
+            let mut session = session.into_iter();
+            for block in blocks(part) {
+                let count = pages::exchanges(block, PROMPT).len();
+                let lines = session.by_ref().take(count).flat_map(|exchange| {
+                    std::iter::once(format!("{PROMPT}{}", exchange.command)).chain(exchange.shown)
+                });
+                block.lines = lines.collect();
+            }
+        }
+        if pages::updating() {
             pages::write(&page, &pages::text_of(&pieces));
         }
     }
     assert!(ran > 0, "sessions are found");
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+fn is_line(piece: &Piece, wanted: &str) -> bool {
+    matches!(piece, Piece::Prose(_, line) if line == wanted)
+}
+
+fn blocks(pieces: &mut [Piece]) -> impl Iterator<Item = &mut Block> {
+    pieces.iter_mut().filter_map(|piece| match piece {
+        Piece::Block(block) if block.language == "console" => Some(block),
+        _ => None,
+    })
 }
 
 /// Runs all commands of a page, and tells what comes out differently.

@@ -58,6 +58,22 @@ fn every_start_of_the_server_that_is_shown_would_be_accepted() {
 }
 
 #[test]
+fn every_cluster_that_is_shown_admits_remote_clients() {
+    const OPENERS: [&str; 4] = ["--requirepass", "--requirepass-file", "--bind", "--protected-mode"];
+    let text: String = pages::all().iter().map(|page| pages::read(page)).collect();
+    let clusters: Vec<_> = text
+        .lines()
+        .filter_map(directives)
+        .filter(|words| words.contains(&"--cluster-seeds".into()))
+        .collect();
+    assert!(!clusters.is_empty(), "a cluster is shown");
+    for words in clusters {
+        let is_open = words.iter().any(|word| OPENERS.contains(&word.as_str()));
+        assert!(is_open, "protected mode refuses the clients of {words:?}");
+    }
+}
+
+#[test]
 fn the_configuration_of_the_pods_is_right() {
     let text = pages::read("utils/packaging/kubernetes/disque.yaml");
     let (_, rest) = text.split_once("disque.conf: |\n").expect("the secret has a configuration");

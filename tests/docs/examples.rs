@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 
 use disque::cli;
-use disque::command::COMMANDS;
+use disque::command::{COMMANDS, Group};
 use disque::resp::{self, Reply};
 
 use crate::pages::{self, Block, Exchange, Piece};
@@ -45,7 +45,7 @@ fn every_example_of_the_manual_is_what_the_server_answers() {
 
 #[test]
 fn every_command_has_an_example() {
-    let page = pages::pieces(&pages::read("docs/manual/commands.md"));
+    let page = pages::pieces(&Group::ALL.map(|group| pages::read(&pages::of_commands(group))).concat());
     let mut shown = BTreeSet::new();
     for piece in &page {
         if let Piece::Block(block) = piece
@@ -57,7 +57,7 @@ fn every_command_has_an_example() {
     }
     let missing: Vec<_> =
         COMMANDS.iter().map(|spec| spec.name).filter(|name| !shown.contains(*name)).collect();
-    assert!(missing.is_empty(), "docs/manual/commands.md has no example of {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/commands has no example of {missing:?}");
 }
 
 /// A server and a client that go through a block.

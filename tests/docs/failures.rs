@@ -66,9 +66,9 @@ fn every_error_code_has_a_heading() {
         }
     }
     assert!(codes.contains("NOREPL") && codes.contains("ERR"), "codes are found: {codes:?}");
-    let page = pages::read("docs/manual/failures.md");
-    let missing: Vec<_> = codes.iter().filter(|code| !page.contains(&format!("\n### {code}\n"))).collect();
-    assert!(missing.is_empty(), "docs/manual/failures.md does not explain {missing:?}");
+    let page = pages::read("docs/reference/errors.md");
+    let missing: Vec<_> = codes.iter().filter(|code| !page.contains(&format!("\n## {code}\n"))).collect();
+    assert!(missing.is_empty(), "docs/reference/errors.md does not explain {missing:?}");
 }
 
 /// The messages of `tracing::warn!` and `tracing::error!` in a program text.
@@ -103,7 +103,7 @@ fn every_warning_of_the_log_is_explained() {
     assert!(messages.len() > 30, "warnings are found");
     let manual = manual();
     let missing: Vec<_> = messages.iter().filter(|message| !manual.contains(message.as_str())).collect();
-    assert!(missing.is_empty(), "docs/manual/failures.md does not explain {missing:#?}");
+    assert!(missing.is_empty(), "docs/reference/log-messages.md does not explain {missing:#?}");
 }
 
 #[test]

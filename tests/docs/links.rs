@@ -101,7 +101,10 @@ fn the_debian_package_has_what_its_pages_link_to() {
         })
     };
     let mut missing = BTreeSet::new();
-    for page in pages::all().into_iter().filter(|page| is_packaged(page)) {
+    for page in pages::all() {
+        if !is_packaged(&page) {
+            missing.insert(page.clone());
+        }
         for (_, line) in prose(&page) {
             for target in targets(&line).into_iter().filter(|target| !target.starts_with("https://")) {
                 let file = target.split('#').next().unwrap_or_default();
@@ -122,11 +125,15 @@ fn the_debian_package_has_what_its_pages_link_to() {
 
 #[test]
 fn every_page_of_the_manual_is_in_its_contents() {
-    let contents = prose("docs/manual/README.md");
-    let named: BTreeSet<&str> = contents.iter().flat_map(|(_, line)| targets(line)).collect();
+    let mut named = BTreeSet::from(["docs/README.md".to_owned()]);
+    for index in ["docs/README.md", "docs/reference/commands/README.md"] {
+        for (_, line) in prose(index) {
+            let files = targets(&line).into_iter().filter_map(|target| target.split('#').next());
+            named.extend(files.map(|file| resolve(index, file)));
+        }
+    }
     for page in pages::manual() {
-        let file = page.rsplit('/').next().expect("a path has a last part");
-        assert!(file == "README.md" || named.contains(file), "docs/manual/README.md does not name {file}");
+        assert!(named.contains(&page), "docs/README.md does not link to {page}");
     }
 }
 
@@ -139,8 +146,8 @@ fn anchors_are_those_of_the_usual_renderers() {
     ] {
         assert_eq!(anchor(title), expected);
     }
-    assert!(check("README.md", "docs/durability.md#the-files").is_ok());
-    assert!(check("README.md", "docs/durability.md#no-such-heading").is_err());
-    assert!(check("docs/durability.md", "../no-such-file").is_err());
+    assert!(check("README.md", "docs/operations/persistence.md#files").is_ok());
+    assert!(check("README.md", "docs/operations/persistence.md#no-such-heading").is_err());
+    assert!(check("docs/concepts.md", "../no-such-file").is_err());
     assert_eq!(targets("[a](b.md#c) and ![d](e.svg)"), ["b.md#c", "e.svg"]);
 }

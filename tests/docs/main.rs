@@ -12,6 +12,7 @@ mod console;
 mod directives;
 mod examples;
 mod failures;
+mod length;
 mod links;
 mod monitoring;
 mod pages;

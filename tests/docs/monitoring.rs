@@ -1,4 +1,4 @@
-//! docs/metrics.md, the dashboard and the alerts say the same as the table of metrics.
+//! The Grafana dashboard and the alerts agree with the table of metrics.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,23 +8,6 @@ use disque::admin;
 fn read(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name))
         .expect("the file is part of the source")
-}
-
-#[test]
-fn the_metrics_of_the_manual_are_those_of_the_table() {
-    const START: &str =
-        "<!-- metrics: made from the table; UPDATE_GOLDEN=1 cargo test --test docs makes it anew -->\n";
-    const END: &str = "<!-- end of metrics -->";
-    let text = read("docs/metrics.md");
-    let (before, rest) = text.split_once(START).expect("docs/metrics.md has a place for the table");
-    let (found, after) = rest.split_once(END).expect("the place ends");
-    let wanted = format!("{}\n", admin::metrics_table().trim_end());
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/metrics.md");
-        std::fs::write(path, format!("{before}{START}{wanted}{END}{after}")).expect("it can be written");
-        return;
-    }
-    assert_eq!(found, wanted, "run UPDATE_GOLDEN=1 cargo test --test docs");
 }
 
 /// The names of metrics in a text, without what the parts of histograms add.

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
+use disque::command::Group;
+
 /// Whether the pages are to be made right instead of judged.
 pub fn updating() -> bool {
     std::env::var_os("UPDATE_GOLDEN").is_some()
@@ -25,18 +27,29 @@ pub fn read(name: &str) -> String {
 }
 
 pub fn write(name: &str, text: &str) {
-    std::fs::write(path(name), text).expect("the source can be written");
+    // Other tests read pages meanwhile, and must not see one half written.
+    let new = path(&format!("{name}.new"));
+    std::fs::write(&new, text).expect("the source can be written");
+    std::fs::rename(new, path(name)).expect("the source can be written");
 }
 
-/// All pages in Markdown, by their paths in the source.
+/// All documentation pages, by their paths in the source.
 pub fn all() -> Vec<String> {
-    let mut names: Vec<String> =
-        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].iter().map(|name| (*name).to_owned()).collect();
-    for dir in ["docs", "docs/manual", "utils/packaging"] {
-        for entry in std::fs::read_dir(path(dir)).expect("the directory is part of the source") {
+    let top = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"];
+    top.map(str::to_owned).into_iter().chain(manual()).collect()
+}
+
+/// The pages under `docs/`.
+pub fn manual() -> Vec<String> {
+    let (mut names, mut dirs) = (Vec::new(), vec!["docs".to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(path(&dir)).expect("the directory is part of the source") {
             let name = entry.expect("it can be read").file_name().into_string().expect("names are text");
-            if name.ends_with(".md") {
-                names.push(format!("{dir}/{name}"));
+            let name = format!("{dir}/{name}");
+            if path(&name).is_dir() {
+                dirs.push(name);
+            } else if name.ends_with(".md") {
+                names.push(name);
             }
         }
     }
@@ -44,9 +57,9 @@ pub fn all() -> Vec<String> {
     names
 }
 
-/// The pages of the manual.
-pub fn manual() -> Vec<String> {
-    all().into_iter().filter(|name| name.starts_with("docs/manual/")).collect()
+/// The reference page of a group of commands.
+pub fn of_commands(group: Group) -> String {
+    format!("docs/reference/commands/{}.md", group.word())
 }
 
 /// Makes sure that a page has `wanted` between the comment that begins with `<!-- KEY:` and `<!-- end of KEY -->`.

@@ -9,52 +9,43 @@ use disque::config;
 use disque::engine;
 use disque::resp::Value;
 
-use crate::pages::{self, Piece};
+use crate::pages;
 use crate::support::Server;
 
 #[test]
-fn the_commands_of_the_readme_are_those_of_the_table() {
-    pages::expect_part("README.md", "commands", &command::readme_table());
+fn the_manual_says_of_every_command_what_the_table_says() {
+    pages::expect_part("docs/reference/commands/README.md", "contents", &command::manual_contents());
+    for group in Group::ALL {
+        let page = pages::of_commands(group);
+        let mut wanted = Vec::new();
+        for spec in COMMANDS.iter().filter(|spec| spec.group == group) {
+            pages::expect_part(&page, spec.name, &spec.manual());
+            wanted.push(spec.name.to_uppercase());
+        }
+        let text = pages::read(&page);
+        let headings: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+        assert_eq!(headings, wanted, "{page}: the sections follow the order of the table");
+    }
 }
 
 #[test]
-fn the_manual_says_of_every_command_what_the_table_says() {
-    const PAGE: &str = "docs/manual/commands.md";
-    pages::expect_part(PAGE, "contents", &command::manual_contents());
-    for spec in &COMMANDS {
-        pages::expect_part(PAGE, spec.name, &spec.manual());
-    }
-    let mut wanted = Vec::new();
-    for group in Group::ALL {
-        wanted.push(format!("Commands: {}", group.title()));
-        let commands = COMMANDS.iter().filter(|spec| spec.group == group);
-        wanted.extend(commands.map(|spec| spec.name.to_uppercase()));
-    }
-    let page = pages::pieces(&pages::read(PAGE));
-    let headings: Vec<String> = page
-        .iter()
-        .filter_map(|piece| match piece {
-            Piece::Prose(_, line) if !line.starts_with("####") => pages::heading(line).map(str::to_owned),
-            _ => None,
-        })
-        .filter(|title| wanted.contains(title))
-        .collect();
-    assert_eq!(headings, wanted, "the sections stand in the order of the table");
+fn the_manual_lists_every_metric() {
+    pages::expect_part("docs/reference/metrics.md", "metrics", &admin::metrics_table());
 }
 
 #[test]
 fn the_manual_explains_every_parameter() {
-    pages::expect_part("docs/manual/configuration.md", "parameters", &config::manual());
+    pages::expect_part("docs/reference/configuration.md", "parameters", &config::manual());
 }
 
 #[test]
 fn the_manual_explains_every_field_of_a_queue_s_policy() {
-    pages::expect_part("docs/manual/commands.md", "policy", &engine::policy_manual());
+    pages::expect_part("docs/reference/queue-policy.md", "policy", &engine::policy_manual());
 }
 
 #[test]
 fn the_manual_explains_every_field_of_info() {
-    const PAGE: &str = "docs/manual/info.md";
+    const PAGE: &str = "docs/reference/info.md";
     let wanted = admin::info_manual();
     pages::expect_part(PAGE, "fields", &wanted);
     let server = Server::start(&["--appendonly", "yes"]);
@@ -82,7 +73,7 @@ fn the_manual_shows_the_help_of_every_program() {
         assert!(output.status.success(), "{name} --help");
         let help = String::from_utf8(output.stdout).expect("help is text");
         let lines: Vec<&str> = help.trim().lines().map(str::trim_end).collect();
-        pages::expect_part("docs/manual/tools.md", name, &format!("```text\n{}\n```", lines.join("\n")));
+        pages::expect_part("docs/reference/cli.md", name, &format!("```text\n{}\n```", lines.join("\n")));
     }
 }
 

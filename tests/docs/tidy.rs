@@ -229,11 +229,14 @@ fn only_the_life_of_a_job_changes_its_state_and_its_time() {
 
 #[test]
 fn every_file_of_the_engine_is_on_the_map() {
-    let map = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("ARCHITECTURE.md"))
+    let map = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/engine.md"))
         .expect("it is there");
     for (path, _) in sources("engine") {
         let name = path.file_name().expect("a file has a name").to_string_lossy().into_owned();
         let in_folder = path.parent().and_then(Path::file_name).is_some_and(|folder| folder != "engine");
-        assert!(in_folder || map.contains(&format!("`{name}`")), "ARCHITECTURE.md does not mention {name}");
+        assert!(
+            in_folder || map.contains(&format!("`{name}`")),
+            "docs/internals/engine.md does not mention {name}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Servers with exactly the configuration that docs/manual/security.md shows, and clients for them.
+//! Servers with exactly the configuration that docs/operations/security.md shows, and clients for them.
 
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
@@ -13,7 +13,7 @@ pub const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
 /// The first block of this language on the page.
 fn example(language: &str) -> &'static str {
-    let page = include_str!("../../docs/manual/security.md");
+    let page = include_str!("../../docs/operations/security.md");
     let (_, block) = page.split_once(&format!("```{language}\n")).expect("the page has the example");
     block.split_once("```").expect("the block ends").0
 }

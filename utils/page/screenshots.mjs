@@ -16,7 +16,7 @@ import { start as startBrowser } from '../../tests/page/browser.mjs'
 
 const root = join(dirname(fileURLToPath(import.meta.url)), '../..')
 const program = process.argv[2] ?? join(root, 'target/release/disque-server')
-const pictures = process.argv[3] ?? join(root, 'docs/manual/images')
+const pictures = process.argv[3] ?? join(root, 'docs/images')
 const work = mkdtempSync(join(tmpdir(), 'disque-pictures-'))
 const servers = []
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))

@@ -49,7 +49,7 @@ test('what a handler does decides about the job', async (t) => {
 
 test('the worker of the manual works', async (t) => {
   const server = await start(t);
-  const manual = process.env.DISQUE_MANUAL ?? new URL('../../../docs/manual', import.meta.url).pathname;
+  const manual = process.env.DISQUE_MANUAL ?? new URL('../../../docs/guides', import.meta.url).pathname;
   const [, program] = readFileSync(join(manual, 'workers.md'), 'utf8').match(/^```javascript\n(.*?)^```$/ms);
   const directory = mkdtempSync(join(tmpdir(), 'disque-manual-'));
   t.after(() => rmSync(directory, { recursive: true }));

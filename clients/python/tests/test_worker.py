@@ -74,7 +74,7 @@ class Threads(unittest.TestCase):
         self.assertEqual(len(entered), 7)
 
     def test_the_worker_of_the_manual_works(self) -> None:
-        manual = pathlib.Path(__file__).parents[3] / "docs" / "manual" / "workers.md"
+        manual = pathlib.Path(__file__).parents[3] / "docs" / "guides" / "workers.md"
         program = re.search(r"^```python\n(.*?)^```$", manual.read_text(), re.M | re.S)[1]
         nodes = '["queue-1:7711", "queue-2:7711", "queue-3:7711"]'
         self.assertIn(nodes, program)

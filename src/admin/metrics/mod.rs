@@ -122,11 +122,10 @@ pub fn queue_metrics(queues: &[QueueMetrics<'_>], rest: Option<&QueueMetrics<'_>
 
 /// The table of all metrics, for the manual.
 pub fn metrics_table() -> String {
-    let mut text = String::from("| metric | kind | labels | what it says |\n| --- | --- | --- | --- |\n");
+    let mut text = String::from("| Metric and labels | Type | Meaning |\n| --- | --- | --- |\n");
     for Metric { name, kind, labels, help } in metrics() {
-        let labels = if labels.is_empty() { String::new() } else { format!("`{labels}`") };
-        writeln!(text, "| `{name}` | {} | {labels} | {help} |", kind.word())
-            .expect("a String takes everything");
+        let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
+        writeln!(text, "| `{name}{labels}` | {} | {help} |", kind.word()).expect("a String takes everything");
     }
     text
 }

@@ -14,45 +14,45 @@ const TURN_BOUND_BITS: std::ops::RangeInclusive<u32> = 5..=20;
 
 pub(super) const FAMILIES: [Family; 51] = [
     family!(Gauge "disque_build_info" ["version"]
-        "Always 1; the label tells the version of the server.",
+        "Always 1; labelled with the server version.",
         |_, out| out.labelled(&[("version", env!("CARGO_PKG_VERSION"))], 1)),
     family!(Gauge "disque_loading" [""]
-        "Whether the append-only file is being loaded, so that commands are refused.",
+        "Whether the AOF is loading.",
         |source, out| out.flag(source.info.loading.is_some())),
     family!(Gauge "disque_loading_bytes" [""]
-        "Size of the append-only file that is being loaded; 0 if none is.",
+        "Size of the AOF being loaded, or 0.",
         |source, out| out.int(source.info.loading.map_or(0, |loading| loading.total_bytes))),
     family!(Gauge "disque_loading_loaded_bytes" [""]
-        "How much of it is loaded.",
+        "Bytes of the AOF loaded so far.",
         |source, out| out.int(source.info.loading.map_or(0, |loading| loading.loaded_bytes))),
     family!(Gauge "disque_leaving" [""]
-        "Whether the node is leaving its cluster (CLUSTER LEAVING).",
+        "Whether this node is leaving the cluster.",
         |source, out| out.flag(source.leaving)),
     family!(Gauge "disque_clients_connected" [""]
         "Connected clients.",
         |source, out| out.int(source.info.clients.connected)),
     family!(Gauge "disque_clients_blocked" [""]
-        "Clients that wait for a job, or for the copies of theirs.",
+        "Clients waiting for a job or for replication.",
         |source, out| out.int(source.info.clients.blocked)),
     family!(Gauge "disque_clients_max" [""]
-        "How many clients may be connected (maxclients).",
+        "Connection limit (maxclients).",
         |source, out| out.int(source.info.clients.maxclients)),
     family!(Counter "disque_connections_total" [""]
-        "Connections of clients that were accepted.",
+        "Client connections accepted.",
         |source, out| out.int(source.info.traffic.connections())),
     family!(Counter "disque_connections_rejected_total" [""]
-        "Connections that were refused because of maxclients.",
+        "Connections refused by maxclients.",
         |source, out| out.int(source.info.traffic.rejected())),
     family!(Counter "disque_commands_total" [""]
-        "Commands of clients that ran.",
+        "Commands executed.",
         |source, out| out.int(source.info.traffic.commands())),
     family!(Counter "disque_command_calls_total" ["command"]
-    "Calls by command; those that were never called are missing.",
+    "Calls by command.",
     |source, out| {
         source.info.commands.iter().for_each(|used| out.labelled(&[("command", used.name)], used.calls));
     }),
     family!(Counter "disque_command_seconds_total" ["command"]
-    "Time that the calls took, without waiting; of short commands one in sixteen is measured.",
+    "Execution time by command, sampled for short commands.",
     |source, out| {
         let seconds = |nanos: u64| nanos as f64 / 1e9;
         source.info.commands.iter().for_each(|used| {
@@ -60,81 +60,79 @@ pub(super) const FAMILIES: [Family; 51] = [
         });
     }),
     family!(Counter "disque_net_input_bytes_total" [""]
-        "Bytes that clients sent.",
+        "Bytes received from clients.",
         |source, out| out.int(source.info.traffic.input())),
     family!(Counter "disque_net_output_bytes_total" [""]
-        "Bytes that were sent to clients.",
+        "Bytes sent to clients.",
         |source, out| out.int(source.info.traffic.output())),
     family!(Gauge "disque_memory_used_bytes" [""]
-        "Memory in use, the number that maxmemory limits.",
+        "Memory counted against maxmemory.",
         |source, out| out.int(source.info.memory.used)),
     family!(Gauge "disque_memory_used_peak_bytes" [""]
-        "The most that was in use.",
+        "Peak memory counted against maxmemory.",
         |source, out| out.int(source.info.memory.peak)),
     family!(Gauge "disque_memory_max_bytes" [""]
-        "The limit (maxmemory); 0 means none. Above 75 % of it other nodes are asked to keep new jobs, above 95 % they \
-         are refused.",
+        "Memory limit (maxmemory); 0 means none.",
         |source, out| out.int(source.info.memory.maxmemory)),
     family!(Gauge "disque_jobs" ["state"]
-        "Jobs that this node knows, by state: wait-repl, active (delivered, delayed, or queued elsewhere), queued, \
-         acked.",
+        "Jobs on this node by state: wait-repl, active, queued, acked.",
         jobs),
     family!(Counter "disque_jobs_ended_total" ["reason"]
-    "Jobs that have ended, by reason: acknowledged, expired (nobody had done them in their time to live), dropped (their queue was full), and others.",
+    "Jobs ended, by reason: acknowledged, expired, dead, dropped and others.",
     |source, out| {
         let ended = source.info.jobs.unwrap_or_default().ended;
         ended.iter().for_each(|(reason, count)| out.labelled(&[("reason", reason.word())], count));
     }),
     family!(Counter "disque_unique_jobs_total" ["state"]
-    "ADDJOB with DEDUP, by answer: the job was new, or known.",
+    "ADDJOB calls with DEDUP, by outcome: new or known.",
     |source, out| {
         out.labelled(&[("state", "new")], source.info.names.keys_new);
         out.labelled(&[("state", "known")], source.info.names.keys_known);
     }),
     family!(Gauge "disque_schedules" [""]
-        "Schedules (CRON) that are not paused.",
+        "Active schedules.",
         |source, out| out.int(source.info.names.schedules)),
     family!(Counter "disque_scheduled_jobs_total" [""]
-        "Jobs that this node has added for schedules. One node does it for each schedule, so look at the sum of all nodes.",
+        "Jobs that this node added for schedules.",
         |source, out| out.int(source.info.names.scheduled_jobs)),
     family!(Gauge "disque_queues" [""]
-        "Queues in memory, empty ones included.",
+        "Queues, including empty ones.",
         |source, out| out.int(source.info.registered_queues)),
     family!(Gauge "disque_aof_enabled" [""]
-        "Whether the append-only file is written.",
+        "Whether the AOF is enabled.",
         |source, out| out.flag(source.info.aof.state != AofState::Off)),
     family!(Gauge "disque_aof_write_failing" [""]
-        "Whether it cannot be written, so that new jobs are refused.",
+        "Whether AOF writes are failing.",
         |source, out| out.flag(source.info.aof.last_write_failed)),
     family!(Gauge "disque_aof_rewrite_failed" [""]
-        "Whether the last rewrite failed.",
+        "Whether the last AOF rewrite failed.",
         |source, out| out.flag(source.info.aof.last_rewrite_failed)),
     family!(Gauge "disque_aof_rewrite_in_progress" [""]
-        "Whether it is being rewritten.",
+        "Whether an AOF rewrite is running.",
         |source, out| out.flag(source.info.aof.rewrite_in_progress)),
     family!(Gauge "disque_aof_rewrite_last_duration_seconds" [""]
-        "How long the last rewrite took; 0 if there was none.",
+        "Duration of the last AOF rewrite, or 0.",
         |source, out| out.int(source.info.aof.last_rewrite_secs.unwrap_or(0))),
     family!(Gauge "disque_aof_size_bytes" [""]
-        "Size of the append-only file.",
+        "Size of the AOF.",
         |source, out| out.int(source.info.aof.details.current_size)),
     family!(Gauge "disque_aof_base_size_bytes" [""]
-        "Its size after the last rewrite, or at the start.",
+        "Size of the AOF after the last rewrite or at startup.",
         |source, out| out.int(source.info.aof.details.base_size)),
     family!(Gauge "disque_aof_buffer_bytes" [""]
-        "Bytes that wait to be written to it.",
+        "Bytes waiting to be written to the AOF.",
         |source, out| out.int(source.info.aof.details.buffer_length)),
     family!(Counter "disque_aof_fsync_delayed_total" [""]
-        "Writes that had to wait for the disk to finish a sync.",
+        "AOF writes that waited for an fsync.",
         |source, out| out.int(source.info.aof.details.delayed_fsync)),
     family!(Histogram "disque_loop_turn_seconds" [""]
-        "How long the turns of the event loop took, without sleeping.",
+        "Duration of event loop iterations, excluding idle time.",
         turns),
     family!(Gauge "disque_loop_turn_max_seconds" [""]
-        "The longest turn.",
+        "Longest event loop iteration.",
         |source, out| out.float(source.info.loop_turns.max() as f64 / 1e6)),
     family!(Gauge "disque_cluster_nodes" ["state"]
-    "Nodes as this one sees them, itself included: good, suspected (no answer), failing (by majority), handshake.",
+    "Nodes, including this one, by state: good, suspected, failing, handshake.",
     |source, out| {
         let nodes = &source.nodes;
         let states = [
@@ -146,16 +144,16 @@ pub(super) const FAMILIES: [Family; 51] = [
         states.iter().for_each(|(state, count)| out.labelled(&[("state", state)], count));
     }),
     family!(Gauge "disque_cluster_nodes_leaving" [""]
-        "Nodes that are leaving, this one included.",
+        "Leaving nodes, including this one.",
         |source, out| out.int(source.nodes.leaving)),
     family!(Gauge "disque_cluster_reachable_nodes" [""]
-        "Other nodes that could take a copy of a job.",
+        "Other nodes that can accept a replica.",
         |source, out| out.int(source.info.cluster.reachable_nodes)),
     family!(Gauge "disque_cluster_size" [""]
-        "Members of the cluster, this node and failing ones included.",
+        "Members, including this node and failed ones.",
         |source, out| out.int(source.info.cluster.size)),
     family!(Gauge "disque_cluster_links" ["kind"]
-    "Links to other nodes: own (opened by this node and up), connecting, peer (opened by others).",
+    "Bus links by kind: own (outbound), connecting, peer (inbound).",
     |source, out| {
         let bus = &source.info.bus;
         let kinds =
@@ -163,41 +161,41 @@ pub(super) const FAMILIES: [Family; 51] = [
         kinds.iter().for_each(|(kind, count)| out.labelled(&[("kind", kind)], count));
     }),
     family!(Gauge "disque_cluster_link_output_bytes" [""]
-        "Bytes that wait to be sent to other nodes.",
+        "Bytes waiting to be sent to other nodes.",
         |source, out| out.int(source.info.bus.output_bytes)),
     family!(Counter "disque_cluster_sent_bytes_total" [""]
-        "Bytes that were sent to other nodes.",
+        "Bytes sent to other nodes.",
         |source, out| bus_total(source, "cluster_stats_bytes_sent", out)),
     family!(Counter "disque_cluster_received_bytes_total" [""]
-        "Bytes that came from other nodes.",
+        "Bytes received from other nodes.",
         |source, out| bus_total(source, "cluster_stats_bytes_received", out)),
     family!(Counter "disque_cluster_messages_sent_total" [""]
-        "Messages that were sent to other nodes.",
+        "Messages sent to other nodes.",
         |source, out| bus_total(source, "cluster_stats_messages_sent", out)),
     family!(Counter "disque_cluster_messages_received_total" [""]
-        "Messages that came from other nodes.",
+        "Messages received from other nodes.",
         |source, out| bus_total(source, "cluster_stats_messages_received", out)),
     family!(Counter "disque_cluster_frames_dropped_total" ["reason"]
-        "Frames of other nodes that could not be read, by reason.",
+        "Bus frames dropped, by reason.",
         |source, out| bus_totals(source, "cluster_frames_dropped_", out)),
     family!(Counter "disque_cluster_links_cut_total" ["reason"]
-        "Links that this node ended, by reason.",
+        "Bus links closed by this node, by reason.",
         |source, out| bus_totals(source, "cluster_links_cut_", out)),
     family!(Gauge "disque_uptime_seconds" [""]
-        "How long the server runs.",
+        "Server uptime.",
         |source, out| out.int(source.info.now.since(source.info.server.started).0 / 1000)),
     family!(Counter "disque_http_requests_total" ["code"]
-    "Requests over HTTP that were answered, by status code.",
+    "HTTP requests by status code.",
     |source, out| {
         for (code, count) in &source.http.requests {
             out.labelled(&[("code", &code.to_string())], count);
         }
     }),
     family!(Counter "disque_http_loop_seconds_total" [""]
-        "Time that the event loop spent on requests over HTTP.",
+        "Event loop time spent on HTTP requests.",
         |source, out| out.float(source.http.loop_nanos as f64 / 1e9)),
     family!(Gauge "disque_http_loop_max_seconds" [""]
-        "The longest that one piece of such work held the event loop up.",
+        "Longest event loop stall caused by an HTTP request.",
         |source, out| out.float(source.http.longest_nanos as f64 / 1e9)),
 ];
 

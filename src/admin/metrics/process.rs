@@ -32,25 +32,19 @@ const fn family(
 }
 
 pub(super) const FAMILIES: [Family; 5] = [
-    family(
-        "process_cpu_seconds_total",
-        MetricKind::Counter,
-        "Processor time of the process, in the program and in the system.",
-        |facts| Some(facts.cpu_micros as f64 / 1e6),
-    ),
+    family("process_cpu_seconds_total", MetricKind::Counter, "User and system CPU time.", |facts| {
+        Some(facts.cpu_micros as f64 / 1e6)
+    }),
     family("process_resident_memory_bytes", MetricKind::Gauge, "Resident memory.", |facts| {
         facts.resident_bytes.map(|bytes| bytes as f64)
     }),
     family("process_open_fds", MetricKind::Gauge, "Open file descriptors.", |facts| {
         facts.open_fds.map(|fds| fds as f64)
     }),
-    family("process_max_fds", MetricKind::Gauge, "How many file descriptors may be open.", |facts| {
+    family("process_max_fds", MetricKind::Gauge, "File descriptor limit.", |facts| {
         facts.max_fds.map(|fds| fds as f64)
     }),
-    family(
-        "process_start_time_seconds",
-        MetricKind::Gauge,
-        "When the server started, in seconds since 1970.",
-        |facts| Some(facts.started_ms as f64 / 1e3),
-    ),
+    family("process_start_time_seconds", MetricKind::Gauge, "Start time in Unix seconds.", |facts| {
+        Some(facts.started_ms as f64 / 1e3)
+    }),
 ];

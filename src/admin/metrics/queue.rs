@@ -73,57 +73,54 @@ pub(super) struct Family {
 
 pub(super) const FAMILIES: [Family; 14] = [
     family!(Gauge "disque_queue_jobs" ["queue,rest"]
-        "Jobs that wait in the queue on this node. Queues beyond http-metrics-queues are summed under rest=yes.",
+        "Jobs waiting in the queue on this node.",
         |queue, label, out| out.labelled(&[label], queue.jobs)),
     family!(Gauge "disque_queue_jobs_in_flight" ["queue,rest"]
-        "Jobs of the queue that workers got from this node and neither acknowledged nor gave back; \
-         not told while the queue is forgotten for being idle.",
+        "Jobs leased from this node; absent while the queue is retired as idle.",
         |queue, label, out| out.labelled(&[label], queue.in_flight)),
     family!(Gauge "disque_queue_groups" ["queue,rest"]
-        "Groups of which jobs wait in the queue on this node.",
+        "Groups with waiting jobs.",
         |queue, label, out| out.labelled(&[label], queue.holdups.groups)),
     family!(Gauge "disque_queue_jobs_held" ["queue,rest,reason"]
-    "Waiting jobs that no worker may have yet: earlier jobs of their groups are unfinished (groups), or rate or in-flight is \
-     reached (limits).",
+    "Waiting jobs blocked by their group (groups), or by rate or in-flight (limits).",
     |queue, label, out| {
         out.labelled(&[label, ("reason", "groups")], queue.holdups.behind_groups);
         out.labelled(&[label, ("reason", "limits")], queue.holdups.over_limits);
     }),
     family!(Counter "disque_queue_jobs_in_total" ["queue,rest"]
-        "Jobs that were put into the queue on this node, again ones included; anew when the queue was idle for long.",
+        "Jobs queued, including requeues.",
         |queue, label, out| out.labelled(&[label], queue.jobs_in)),
     family!(Counter "disque_queue_jobs_out_total" ["queue,rest"]
-        "Jobs that were handed out from the queue on this node; anew when the queue was idle for long.",
+        "Jobs delivered from the queue.",
         |queue, label, out| out.labelled(&[label], queue.jobs_out)),
     family!(Counter "disque_queue_jobs_ended_total" ["queue,rest,reason"]
-    "Jobs of the queue that have ended on this node, by reason; anew when the queue was idle for long.",
+    "Jobs of the queue ended, by reason.",
     |queue, label, out| {
         queue.ended.iter().for_each(|(reason, count)| out.labelled(&[label, ("reason", reason.word())], count));
     }),
     family!(Counter "disque_queue_jobs_added_total" ["queue,rest"]
-        "Jobs that were queued for the first time on this node; anew when the queue was idle for long.",
+        "Jobs queued for the first time.",
         |queue, label, out| out.labelled(&[label], queue.comings.added)),
     family!(Counter "disque_queue_deliveries_failed_total" ["queue,rest,reason"]
-    "Deliveries that came to nothing: the worker gave the job back (nacked), or its lease ran out (timed-out); \
-     anew when the queue was idle for long.",
+    "Failed deliveries by reason: nacked or timed-out.",
     |queue, label, out| {
         out.labelled(&[label, ("reason", "nacked")], queue.comings.nacked);
         out.labelled(&[label, ("reason", "timed-out")], queue.comings.timed_out);
     }),
     family!(Counter "disque_queue_jobs_came_total" ["queue,rest"]
-        "Jobs of the queue that came from other nodes, since workers waited here; anew when the queue was idle for long.",
+        "Jobs imported from other nodes.",
         |queue, label, out| out.labelled(&[label], queue.jobs_came)),
     family!(Counter "disque_queue_jobs_went_total" ["queue,rest"]
-        "Jobs of the queue that went to other nodes, since workers waited there; anew when the queue was idle for long.",
+        "Jobs exported to other nodes.",
         |queue, label, out| out.labelled(&[label], queue.jobs_went)),
     family!(Gauge "disque_queue_clients_waiting" ["queue,rest"]
-        "Clients that wait for a job from the queue.",
+        "Clients blocked on the queue.",
         |queue, label, out| out.labelled(&[label], queue.waiting)),
     family!(Gauge "disque_queue_oldest_job_age_seconds" ["queue,rest"]
-        "How long ago the first job in the queue was created; 0 without jobs.",
+        "Age of the first job in the queue, or 0.",
         |queue, label, out| out.labelled(&[label], queue.oldest.0 as f64 / 1e3)),
     family!(Gauge "disque_queue_paused" ["queue,rest,direction"]
-    "Whether the queue accepts no jobs (direction in) or hands out none (out); for the rest, how many do.",
+    "Whether input or output is paused; for the rest, the number of paused queues.",
     |queue, label, out| {
         out.labelled(&[label, ("direction", "in")], queue.paused_in);
         out.labelled(&[label, ("direction", "out")], queue.paused_out);

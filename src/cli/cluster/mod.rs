@@ -32,23 +32,23 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// What `--cluster` can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Action {
-    /// ADDRESS ADDRESS...: makes one cluster of nodes that are alone
+    /// ADDRESS ADDRESS...: joins standalone nodes into a cluster
     Create,
-    /// NEW EXISTING: adds a node that is alone
+    /// NEW EXISTING: adds a standalone node
     Add,
     /// NODE-ID|ADDRESS: drains a node and makes all others forget it
     Remove,
-    /// [ADDRESS]: compares what all nodes say; exit code 1 if something is wrong
+    /// [ADDRESS]: checks the cluster's health; exit code 1 on faults
     Check,
     /// [ADDRESS]: shows the nodes
     Info,
-    /// [ADDRESS]: which jobs and queues do not go on, and why; exit code 1 if there are any
+    /// [ADDRESS]: lists stuck jobs and queues; exit code 1 if there are any
     Stuck,
-    /// [ADDRESS]: the last jobs that were given up, and their errors; exit code 1 if there are any
+    /// [ADDRESS]: lists recent dead letters; exit code 1 if there are any
     Failed,
-    /// [ADDRESS]: makes a node leave and waits until it holds no jobs
+    /// [ADDRESS]: moves a node's jobs to the others
     Drain,
-    /// ADDRESS...: makes these nodes a cluster of their own; for two clusters that met by mistake
+    /// ADDRESS...: separates these nodes from an accidentally merged cluster
     Split,
 }
 

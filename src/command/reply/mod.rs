@@ -1,8 +1,8 @@
 //! Replies of the engine as RESP.
 //!
-//! The shapes and types are those of the reference server, on which client libraries depend (docs/protocol/clients.md):
+//! The shapes and types are those of the reference server, on which client libraries depend (docs/internals/protocol/clients.md):
 //! an added job's ID is a status, IDs inside lists are bulk strings, HELLO's ports are bulk strings. In
-//! version 3 of the protocol only nulls differ (docs/protocol/clients.md).
+//! version 3 of the protocol only nulls differ (docs/internals/protocol/clients.md).
 //!
 //! What is answered often is written straight into the output; long bodies are not copied on their way.
 

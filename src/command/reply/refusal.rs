@@ -1,4 +1,4 @@
-//! The texts of refusals (docs/protocol/clients.md). They are published behaviour: clients match on them.
+//! The texts of refusals (docs/internals/protocol/clients.md). They are published behaviour: clients match on them.
 
 use std::borrow::Cow;
 

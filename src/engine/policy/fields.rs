@@ -106,108 +106,90 @@ macro_rules! fields {
 }
 
 fields! {
-    /// Which ways of the queue are closed: none, in, out or all.
-    /// `in` refuses new jobs, `out` delivers none. `PAUSE queue … BCAST` sets the same field.
+    /// `none`, `in` (reject new jobs), `out` (deliver none) or `all`. `PAUSE … BCAST` also sets it.
     Pause = "pause", pause: PauseState = PauseState::NONE;
 
-    /// RETRY of jobs that are added without it: after what time without acknowledgement a job is delivered again.
-    /// `default` is a tenth of the job's TTL, up to five minutes. 0 is at most once.
+    /// Default `RETRY`; 0 is at most once. `default` is a tenth of the TTL, at most five minutes.
     Retry = "retry", retry: Option<Span32> = None;
 
-    /// TTL of jobs that are added without it: how long a job lives at most.
+    /// Default `TTL`.
     Ttl = "ttl", ttl: Span32 = Span32::new(limits::DEFAULT_TTL), check some_time;
 
-    /// REPLICATE of jobs that are added without it: how many nodes hold a copy.
-    /// `default` is 3, or the number of nodes if there are fewer.
+    /// Default `REPLICATE`. `default` is 3, or the number of nodes if fewer.
     Replicate = "replicate", replicate: Option<u16> = None, check at_least_one_copy;
 
-    /// The first and the longest pause between deliveries of a job that fails, as in `10s..1h`. The pause doubles in between.
-    /// `default` brings a job back at once after its first `NACK`, then after 1 s, 2 s and so on up to its retry time.
+    /// Minimum and maximum of the exponential [backoff](../guides/retries-and-dead-letters.md), such as `10s..1h`.
     Backoff = "backoff", backoff: Backoff = Backoff::Default;
 
-    /// How often a job is handed out at most. Then it goes to the dead letters. 0 means no limit.
+    /// Deliveries before a job is dead-lettered; 0 is unlimited.
     MaxDeliveries = "max-deliveries", max_deliveries: u32 = 0;
 
-    /// The queue for dead letters: jobs that were given up.
-    /// `default` is the name of the queue with `.dead` behind it.
-    /// Such a queue has no dead letters of its own.
+    /// The dead-letter queue. `default` appends `.dead` to the queue's name.
     DeadQueue = "dead-queue", dead_queue: DeadQueue = DeadQueue::Default;
 
-    /// How long a dead letter is kept.
+    /// TTL of dead letters.
     DeadTtl = "dead-ttl", dead_ttl: Span32 = Span32::new(Millis(7 * 86_400_000)), check some_time;
 
-    /// Whether jobs that expire before a worker has done them become dead letters too.
+    /// Whether expired jobs are dead-lettered too.
     DeadExpired = "dead-expired", dead_expired: bool = false;
 
-    /// How old a job may be when a worker asks for more time with `WORKING`.
-    /// `default` is half of its TTL.
+    /// Maximum age of a job for `WORKING`. `default` is half its TTL.
     WorkingLimit = "working-limit", working_limit: Option<Span32> = None;
 
-    /// KEEP of jobs that are added without it: how long the nodes remember how a job ended, and its result.
-    /// 0 is not at all.
+    /// Default `KEEP`: how long a job's outcome and result are retained.
     Keep = "keep", keep: Span32 = Span32::ZERO;
 
-    /// Which of the jobs with one priority is next: the first that was added, or the last.
-    /// `lifo` suits work that is worth little when it is late, such as a push notification.
+    /// `fifo` or `lifo`, within a priority.
     Order = "order", order: Order = Order::Fifo;
 
-    /// How long a job waits until that is worth one step of priority, so that urgent jobs do not keep the others waiting for ever.
-    /// 0 is never. Has no effect with `order lifo`.
+    /// Waiting time that raises a job by one priority level; 0 disables it. Ignored with `lifo`.
     Aging = "aging", aging: Span32 = Span32::ZERO;
 
-    /// How many jobs workers get in a time, in the whole cluster, as in `100/s`, `30/m` or `1000/h`. 0 is any number.
-    /// The others wait.
+    /// Cluster-wide delivery rate, such as `100/s`, `30/m` or `1000/h`; 0 is unlimited.
     Rate = "rate", rate: Rate = Rate::NONE;
 
-    /// How many jobs workers may have at a time, in the whole cluster. 0 is any number.
-    /// The others wait.
+    /// Cluster-wide limit on leased jobs; 0 is unlimited.
     InFlight = "in-flight", in_flight: u32 = 0;
 
-    /// How many jobs of a group (`ADDJOB … GROUP`) workers may have at a time, in the whole cluster: up to 1000, or 0 for any number.
-    /// Only 1 keeps the order of a group.
+    /// Cluster-wide limit on leased jobs per group, up to 1000; 0 is unlimited. Only 1 preserves order.
     GroupInFlight = "group-in-flight", group_in_flight: u16 = 1, check few_jobs;
 
-    /// What groups do while the cluster is cut. With `soft` each side goes on with the jobs that it knows.
-    /// With `strict` only a side with most of the nodes takes and delivers jobs of groups, and most nodes keep a copy of each job.
+    /// In a network partition, groups continue on both sides (`soft`) or only with a majority (`strict`).
     GroupOrder = "group-order", group_order: GroupOrder = GroupOrder::Soft;
 
-    /// Whether groups take turns, however many jobs each group has waiting. The jobs without a group count as one group.
-    /// A higher priority still goes first; `aging` and `order` have no effect between groups.
+    /// Whether groups are served round-robin, with ungrouped jobs as one group.
+    /// Priority still comes first; `aging` and `order` do not apply between groups.
     Fair = "fair", fair: bool = false;
 
-    /// How many jobs may wait in the queue on each node. 0 is any number.
+    /// Limit on waiting jobs per node; 0 is unlimited.
     MaxLength = "max-length", max_length: u32 = 0;
 
-    /// How many bytes the bodies of the jobs may have that wait in the queue on each node, as in `500mb`. 0 is any number.
+    /// Limit on the bodies of waiting jobs per node, such as `500mb`; 0 is unlimited.
     MaxBytes = "max-bytes", max_bytes: ByteSize = ByteSize(0);
 
-    /// What is done when a queue is full. `reject` refuses new jobs with `FULL`.
-    /// `drop-oldest` and `drop-newest` end a job, the least urgent ones first; `dead` makes the oldest a dead letter.
+    /// What a [full queue](../guides/queue-limits.md) does: `reject`, `drop-oldest`, `drop-newest` or `dead`.
     Overflow = "overflow", overflow: Overflow = Overflow::Reject;
 
-    /// After how long without a worker a queue that is bound to topics is removed, with its bindings and its jobs. 0 is never.
-    /// No queue is removed while a node is away, since its workers may be there.
+    /// Time without workers after which a bound queue is deleted with its bindings and jobs; 0 disables it.
+    /// Suspended while a node is down.
     IdleDelete = "idle-delete", idle_delete: Span32 = Span32::ZERO;
 
-    /// Whether the body of a job is kept too, for as long as `keep` says or the job's KEEP, so that it can be read and delivered again (`QREAD`, `REPLAY`).
-    /// It stays in memory. Bodies above 128 KiB are not kept.
+    /// Whether bodies up to 128 KiB are retained too, for `QREAD` and `REPLAY`.
     KeepBody = "keep-body", keep_body: bool = false;
 
-    /// How many jobs that are not over each node may hold of all queues together that the name stands for. 0 is any number.
-    /// More are refused with `FULL`. Only operators change the four fields of a [tenant](security.md#tenants).
+    /// A [tenant's](../operations/security.md#tenants) limit on unfinished jobs per node; 0 is unlimited.
     TenantMaxJobs = "tenant-max-jobs", tenant_max_jobs: u32 = 0;
 
-    /// How many bytes the bodies of these jobs may have on each node, as in `500mb`. 0 is any number.
+    /// A tenant's limit on the bodies of those jobs; 0 is unlimited.
     TenantMaxBytes = "tenant-max-bytes", tenant_max_bytes: ByteSize = ByteSize(0);
 
-    /// How many jobs clients may add to these queues together at each node, as in `100/s`. 0 is any number.
+    /// A tenant's limit on added jobs per node, such as `100/s`; 0 is unlimited.
     TenantRate = "tenant-rate", tenant_rate: Rate = Rate::NONE;
 
-    /// How many connections the users of these queues may have together at each node. 0 is any number.
+    /// A tenant's limit on connections per node; 0 is unlimited.
     TenantMaxConnections = "tenant-max-connections", tenant_max_connections: u32 = 0;
 
-    /// Jobs that were created until then are over, wherever they are: a time in milliseconds since 1970.
-    /// `QPURGE` sets it.
+    /// Jobs created up to this Unix millisecond are deleted. `QPURGE` sets it.
     PurgedUntil = "purged-until", purged_until: UnixMillis = UnixMillis(0);
 }
 
@@ -267,7 +249,7 @@ impl Value for PauseState {
     }
 }
 
-/// The fields as a table in Markdown, for docs/manual/commands.md.
+/// The fields as a table in Markdown, for docs/reference/queue-policy.md.
 pub fn policy_manual() -> String {
     let mut text = String::from("| Field | Default | Meaning |\n| --- | --- | --- |\n");
     for field in PolicyField::ALL {

@@ -7,7 +7,7 @@ WORKDIR /source
 COPY Cargo.toml Cargo.lock README.md ./
 COPY src src
 COPY benches benches
-COPY docs/manual/clients.md docs/manual/
+COPY docs/guides docs/guides
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo build --release --locked --bins
 
