@@ -21,7 +21,7 @@ use super::reply::Reply;
 use super::request::{ActiveJob, AskPiece, JobState, JobStates};
 use super::scan::active_part;
 use crate::bus::{Features, Message};
-use crate::types::extras::{ATTRIBUTES, DEAD_LETTER, ENDED_AT, Pairs, RESULT};
+use crate::types::extras::{ATTRIBUTES, DEAD_LETTER, ENDED_AT, ENDED_IN, Pairs, RESULT};
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, JobSearch, NodeId, NodeIndex, NodeSet, Piece, Place,
     QueueFigures, Span32, UnixMillis,
@@ -213,12 +213,18 @@ impl Engine {
 
     /// Jobs that are not over, and that are looked for.
     fn piece_of_jobs(&self, cursor: u64, search: &JobSearch<'_>) -> Piece<'static> {
-        let sieve = Sieve::new(self, search);
+        // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
+        let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
+        let any_queue = JobSearch { queue: None, ..search.clone() };
+        let sieve = Sieve::new(self, if prefix.is_some() { &any_queue } else { search });
+        let queue_of = |job: &Job| self.origin_of_letter(job).unwrap_or(self.queues.name(job.queue));
         let slots = if search.text.is_empty() { JOBS } else { JOBS_READ };
         let mut matches = 0;
         let mut told: Vec<(Place, JobIndex)> = Vec::new();
         let next = self.jobs.scan(cursor, slots, |index, job| {
-            if let Some(time) = sieve.lets_pass(self, job) {
+            if let Some(time) = sieve.lets_pass(self, job)
+                && prefix.is_none_or(|prefix| queue_of(job).starts_with(prefix))
+            {
                 matches += 1;
                 let place = (time.0, job.id);
                 if search.tells(place) {
@@ -233,7 +239,7 @@ impl Engine {
         Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
     }
 
-    /// What jobs have left that are over. Their queues are not known any more.
+    /// Completion records. One that does not name its queue is found only by a search of all queues.
     fn piece_of_traces(&self, cursor: u64, search: &JobSearch<'_>) -> Piece<'static> {
         let mut told = Vec::new();
         let (mut matches, mut next) = (0, 0);
@@ -243,6 +249,7 @@ impl Engine {
                 break;
             }
             if !trace.is_of_job()
+                || search.queue.as_deref().is_some_and(|wanted| !ended_in(&trace.extras, wanted))
                 || (!search.text.is_empty() && !contains(trace.extras.bytes(), &search.text))
             {
                 continue;
@@ -329,6 +336,12 @@ impl Engine {
 /// A job that is over.
 fn found_trace(id: JobId, extras: &Extras<'_>) -> FoundJob<'static> {
     FoundJob { at: end_of(extras), size: 0, job: JobImage { extras: extras.to_static(), ..nothing_but(id) } }
+}
+
+/// Whether a completion record is of this queue, or of one that `prefix*` selects.
+fn ended_in(record: &Extras<'_>, wanted: &[u8]) -> bool {
+    let Some(queue) = record.get(ENDED_IN) else { return false };
+    wanted.strip_suffix(b"*").map_or(queue == wanted, |prefix| queue.starts_with(prefix))
 }
 
 /// When a job ended that has left these.
