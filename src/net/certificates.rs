@@ -25,8 +25,8 @@ impl Server {
         if let (Some(acceptor), Some(clients)) = (&self.tls, clients) {
             acceptor.replace(clients);
         }
-        if let Some(desk) = &self.http {
-            desk.encrypt_with(http);
+        if let Some(mailbox) = &self.http {
+            mailbox.encrypt_with(http);
         }
         self.bus.encrypt_with(links, self.poll.registry());
         Ok(())

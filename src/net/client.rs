@@ -77,6 +77,8 @@ pub(crate) struct About {
     pub(crate) lib_ver: Vec<u8>,
     /// Who has logged in.
     pub(crate) user: Option<Arc<User>>,
+    /// The queues of its last GETJOB, recorded while the dashboard is on.
+    pub(crate) fetched_queues: Vec<Vec<u8>>,
     pub(crate) transaction: Option<Transaction>,
     /// What is left of an EXEC whose command at hand waits.
     pub(crate) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,

@@ -154,6 +154,9 @@ impl Server {
 
     /// Hands a request to the engine; the client is blocked until the reply comes, most often in the same step.
     pub(super) fn ask_engine(&mut self, slot: u32, request: Request<'_>) {
+        if self.config.http_page {
+            self.note_fetched_queues(slot, &request);
+        }
         let client = self.clients.acting(slot);
         client.blocked = true;
         let input = Input::Request { client: client.id, request };

@@ -72,6 +72,11 @@ impl Handed {
         self.jobs.iter().rev().find(|delivery| delivery.job == *job).map(|delivery| delivery.at)
     }
 
+    /// The deliveries that are remembered, with their times.
+    pub(crate) fn latest_first(&self) -> impl Iterator<Item = (HandedJob, UnixMillis)> {
+        self.jobs.iter().rev().map(|delivery| (delivery.job, delivery.at))
+    }
+
     /// Jobs were written to the output, of which `waiting` bytes wait for the system.
     pub(crate) fn hand(&mut self, rows: &[JobRow], waiting: usize, now: UnixMillis) {
         let end = self.written + waiting as u64;

@@ -103,17 +103,6 @@ pub(crate) fn open_tcp(
     listeners.collect()
 }
 
-/// The same for threads that wait, with the addresses.
-pub(crate) fn open_blocking(
-    bind: &[BindAddress],
-    port: u16,
-    place: fn(SocketAddr) -> Place,
-) -> Result<Vec<(SocketAddr, std::net::TcpListener)>, ListenError> {
-    const BACKLOG: i32 = 64;
-    let sockets = open_all(bind, port, BACKLOG, place)?;
-    Ok(sockets.into_iter().map(|(addr, socket)| (addr, socket.into())).collect())
-}
-
 fn open_all(
     bind: &[BindAddress],
     port: u16,

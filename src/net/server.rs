@@ -19,7 +19,7 @@ use super::client::Closing;
 use super::clients::Clients;
 use super::clock::{Clock, MAX_SLEEP};
 use super::guard::Guard;
-use super::http::Desk;
+use super::http::Mailbox;
 use super::lateness::Lateness;
 use super::listener::Listener;
 use super::nodes_file::NodesFile;
@@ -53,7 +53,7 @@ pub(crate) struct Server {
     pub(super) nodes_file: NodesFile,
     pub(super) operator: Operator,
     pub(super) aof: Aof,
-    pub(super) http: Option<Desk>,
+    pub(super) http: Option<Mailbox>,
     pub(super) guard: Guard,
     pub(super) users: Users,
     /// Which of the engine's versions of the users these are.
@@ -120,7 +120,7 @@ pub(crate) struct Parts {
     pub(crate) commands: CommandTable,
     pub(crate) nodes_file: NodesFile,
     pub(crate) operator: Operator,
-    pub(crate) http: Option<Desk>,
+    pub(crate) http: Option<Mailbox>,
     pub(crate) load: Option<Load>,
     pub(crate) tls: Option<Rc<Acceptor>>,
     pub(crate) waker: Arc<Waker>,
@@ -214,7 +214,7 @@ impl Server {
         self.answer_guessers();
         self.housekeeping();
         self.walk_on();
-        self.answer_questions();
+        self.run_http_calls();
         self.submit_records();
         self.flush_dirty();
         self.release_held();
@@ -222,7 +222,7 @@ impl Server {
 
     /// Not at all while there is work, else until something is due.
     fn time_to_sleep(&mut self) -> Option<Duration> {
-        let asked = self.http.as_ref().is_some_and(Desk::is_due);
+        let asked = self.http.as_ref().is_some_and(Mailbox::is_due);
         let urgent = self.lateness.is_catching_up() || self.clients.held() > self.guard.budget;
         if asked || urgent || self.has_work() || self.aof.load.is_some() {
             return Some(Duration::ZERO);
@@ -292,7 +292,7 @@ impl Server {
             Source::BusListener(offset) => self.accept_peers(offset),
             Source::Signal(offset) => self.signal(offset),
             Source::Waker => {
-                self.http.iter_mut().for_each(Desk::woken);
+                self.http.iter_mut().for_each(Mailbox::woken);
                 self.seeds_found();
                 self.disk_event();
             }
@@ -411,7 +411,7 @@ impl Server {
     }
 
     /// Performs the effects at hand, in order.
-    fn perform(&mut self, acting: u32) {
+    pub(super) fn perform(&mut self, acting: u32) {
         let mut unsaved: Option<String> = None;
         let hold = self.aof.append(&self.effects);
         self.clients.hold = hold;
@@ -425,7 +425,7 @@ impl Server {
                     self.clients.reply_failure(*client, why, acting);
                 }
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
-                    self.http.iter_mut().for_each(|desk| desk.piece_came(*question, piece));
+                    self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
                 }
                 (Effect::Reply { client, reply }, _) if sight::may_tell_of_others(reply) => {
                     let user = self.clients.user(*client).unwrap_or(self.users.default_user());

@@ -13,7 +13,10 @@ const GRACE = 3000 // milliseconds in which the browser may end by itself
 export async function start(program) {
   const profile = mkdtempSync(join(tmpdir(), 'disque-browser-'))
   const flags = ['--headless=new', '--remote-debugging-port=0', `--user-data-dir=${profile}`, '--no-first-run',
-    '--disable-gpu', '--no-sandbox', '--hide-scrollbars', '--disable-extensions', '--force-color-profile=srgb', 'about:blank']
+    '--disable-gpu', '--no-sandbox', '--hide-scrollbars', '--disable-extensions', '--force-color-profile=srgb',
+    '--disable-background-networking', '--disable-component-update', '--disable-sync', '--disable-quic', '--no-proxy-server',
+    // Browsers treat loopback addresses as secure. This name stands for an ordinary host on plain HTTP.
+    '--host-resolver-rules=MAP dashboard.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1', 'about:blank']
   // A process group of its own: its children (renderers, network service) can outlive it, and write into the profile.
   const child = spawn(program, flags, { stdio: ['ignore', 'ignore', 'pipe'], detached: true })
   // Whoever leaves without `stop`, by an exception or a signal, leaves no browser behind.

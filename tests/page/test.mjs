@@ -56,13 +56,17 @@ await test('the policy keeps injected scripts and styles from working', async ()
   await tab.open(url)
   await tab.value(`{
     const script = document.createElement('script'); script.textContent = 'window.hit = 2'; document.body.append(script);
-    const far = document.createElement('script'); far.src = 'https://example.com/x.js'; document.body.append(far);
-    const box = document.createElement('div'); box.innerHTML = '<img src="https://example.com/x.png" onerror="window.hit = 3">'; document.body.append(box);
+    const far = document.createElement('script'); far.src = '${guarded}x.js'; document.body.append(far);
+    const box = document.createElement('div'); box.innerHTML = '<img src="${guarded}x.png" onerror="window.hit = 3">'; document.body.append(box);
   }`)
   await tab.until('document.querySelectorAll("script").length >= 3')
   assert.equal(await tab.value('window.hit'), undefined)
   assert.ok(tab.complaints.some((text) => text.includes('Content Security Policy')), tab.complaints.join('\n'))
-  await assert.rejects(tab.value('fetch("https://example.com/")'))
+  const refused = `new Promise((resolve) => {
+    document.addEventListener('securitypolicyviolation', (event) => event.effectiveDirective === 'connect-src' && resolve(true));
+    fetch('${guarded}').then(() => resolve(false), () => {});
+  })`
+  assert.equal(await tab.value(refused), true)
 })
 
 await test('queues are sorted by the jobs that workers have, which lead to them', async () => {
@@ -118,7 +122,7 @@ await test('a queue is paused and opened again', async () => {
   const pressed = 'document.querySelector("#queue-facts [aria-pressed=true]")?.dataset.state'
   await tab.until(`${pressed} === 'none'`)
   await click(tab, '#queue-facts [data-state=in]')
-  assert.match(await text(tab, '#question p'), /^Nobody can add jobs to plain-007 any more/)
+  assert.match(await text(tab, '#question p'), /^Pause the input of plain-007 on all nodes/)
   await click(tab, '#question .yes')
   await tab.until(`${pressed} === 'in'`)
   assert.equal((await tab.value('fetch("api/queue?name=plain-007").then((answer) => answer.json())')).queue.paused_in, 1)
@@ -151,22 +155,22 @@ await test('an operator retries, sends back, runs, deletes and cancels, and is a
   await tab.until('document.querySelector("#question").open')
   await tab.press('Escape')
   await tab.until('!document.querySelector("#question").open')
-  const three = '3 jobs of orders that wait for their next try will go back to their queues at once, without waiting for their next try.'
-  assert.equal(await sayYes(tab, '#orders [data-order=queue]', three), 'Retry now: 3 jobs.')
+  const three = 'Retry 3 retrying jobs of orders? This skips the remaining backoff.'
+  assert.equal(await sayYes(tab, '#orders [data-order=queue]', three), 'Retry: 3 jobs.')
   await jobsOf(tab, 'waiting', 3)
   await jobsOf(tab, 'delayed', 2)
   await click(tab, '#jobs .row')
-  const one = 'This job will go to its queue at once, without waiting for its time.'
-  assert.equal(await sayYes(tab, '#detail [data-order=queue]', one), 'Run now: 1 job.')
+  const one = 'Run this job? This skips the remaining delay.'
+  assert.equal(await sayYes(tab, '#detail [data-order=queue]', one), 'Run: 1 job.')
   await jobsOf(tab, 'delayed', 1)
   await jobsOf(tab, 'dead', 2)
-  const dead = '2 jobs of orders that were given up will go back to the queues that they come from, and are tried anew.'
-  assert.equal(await sayYes(tab, '#orders [data-order=queue]', dead), 'Send back: 2 jobs.')
+  const dead = 'Redrive 2 dead jobs of orders? Dead letters return to their original queue.'
+  assert.equal(await sayYes(tab, '#orders [data-order=queue]', dead), 'Redrive: 2 jobs.')
   await jobsOf(tab, 'working', 1)
-  const working = '1 job of orders that workers have will be over; its worker learns of it when it asks for more time.'
+  const working = 'Cancel 1 working job of orders? Workers notice this when they extend their lease.'
   assert.equal(await sayYes(tab, '#orders [data-order=end]', working), 'Cancel: 1 job.')
   await jobsOf(tab, 'waiting', 6)
-  assert.equal(await sayYes(tab, '#orders [data-order=end]', '6 jobs of orders that wait will be over, and no worker gets them.'), 'Delete: 6 jobs.')
+  assert.equal(await sayYes(tab, '#orders [data-order=end]', 'Delete 6 waiting jobs of orders? This cannot be undone.'), 'Delete: 6 jobs.')
   await jobsOf(tab, 'waiting', 0)
   assert.deepEqual(tab.complaints, [])
 })

@@ -39,6 +39,7 @@ fn the_page_and_the_metrics_show_nobody_the_queues_of_others() {
     let (http, mut operator, job) = start();
     let over = text(&operator.run("ADDJOB theirs x 0"));
     operator.run(&format!("ACKJOB {over} RESULT hidden"));
+    operator.run("QCONF SET theirs retry 5");
     let tells = |body: &str| body.contains("theirs") || body.contains("hidden") || body.contains("nightly");
     // The page may have figures of a moment ago.
     crate::tools::wait_until("the page has the queues", || {
@@ -48,9 +49,10 @@ fn the_page_and_the_metrics_show_nobody_the_queues_of_others() {
         ("/metrics", 403),
         ("/api/queues", 200),
         ("/api/queue?name=theirs", 403),
-        ("/api/jobs", 403),
+        ("/api/jobs", 200),
         ("/api/jobs?queue=theirs", 403),
-        ("/api/jobs?queue=mine.a&state=done", 403),
+        ("/api/jobs?state=done", 200),
+        ("/api/policy?name=theirs", 403),
         (&format!("/api/jobs?queue=mine.a&find={job}"), 200),
         (&format!("/api/job?id={job}"), 404),
         (&format!("/api/job?id={over}"), 404),

@@ -28,7 +28,7 @@ impl Answer {
 /// A server with an HTTP port.
 pub struct Http {
     pub server: Server,
-    port: u16,
+    pub port: u16,
 }
 
 impl Http {
@@ -39,7 +39,7 @@ impl Http {
         Http { server, port }
     }
 
-    fn stream(&self) -> TcpStream {
+    pub fn stream(&self) -> TcpStream {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).expect("HTTP is served");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
         stream
@@ -59,7 +59,7 @@ impl Http {
         self.exchange(request.as_bytes())
     }
 
-    fn get(&self, path: &str) -> Answer {
+    pub fn get(&self, path: &str) -> Answer {
         self.get_with(path, "")
     }
 
@@ -72,14 +72,14 @@ impl Http {
         self.exchange(request.as_bytes())
     }
 
-    fn metric(&self, series: &str) -> f64 {
+    pub fn metric(&self, series: &str) -> f64 {
         let all = self.get("/metrics").body;
         let value = all.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
         value.unwrap_or_else(|| panic!("{series} in\n{all}")).parse().expect("values are numbers")
     }
 }
 
-fn answer(bytes: &[u8]) -> Answer {
+pub fn answer(bytes: &[u8]) -> Answer {
     let all = String::from_utf8_lossy(bytes).into_owned();
     let (head, body) = all.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no HTTP: {all:?}"));
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status line");
@@ -146,6 +146,26 @@ fn a_lone_node_is_alive_and_ready_and_says_why_not() {
 }
 
 #[test]
+fn a_node_is_not_ready_exactly_while_addjob_answers_oom() {
+    let http = Http::start(&["--maxmemory", "2mb"]);
+    let mut connection = http.server.connect();
+    let add = format!("ADDJOB q {} 0", "x".repeat(50_000));
+    loop {
+        let ready = http.get("/health/ready");
+        let is_refused = text(&connection.run(&add)).starts_with("OOM");
+        assert_eq!(ready.code, if is_refused { 503 } else { 200 }, "{}", ready.body);
+        if is_refused {
+            assert!(ready.body.starts_with("out of memory"), "{}", ready.body);
+            break;
+        }
+    }
+    assert_eq!(http.get("/health/ready?exclude=memory").code, 200);
+    assert_eq!(http.get("/health/ready?exclude=disk").code, 400);
+    connection.run("CANCEL IN q STATE waiting");
+    assert_eq!(http.get("/health/ready").code, 200);
+}
+
+#[test]
 fn a_stuck_event_loop_is_neither_alive_nor_ready() {
     let http = Http::start(&[]);
     http.server.connect().send(&["DEBUG", "SLEEP", "8"]);
@@ -164,7 +184,7 @@ fn with_a_password_only_the_health_is_for_everybody() {
     for path in ["/metrics", "/", "/page.js", "/api/overview", "/api/queues", "/nothing"] {
         let refused = http.get(path);
         assert_eq!(refused.code, 401, "{path}");
-        assert!(refused.head.contains("WWW-Authenticate: Basic realm=\"disque\""));
+        assert!(refused.head.to_lowercase().contains("www-authenticate: basic realm=\"disque\""));
         assert_eq!(http.get_with(path, "Authorization: Bearer sekre\r\n").code, 401, "{path}");
     }
     // user:sekret
@@ -356,8 +376,8 @@ fn what_is_no_request_is_answered_and_closed() {
     let http = Http::start(&[]);
     let long = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(10_000));
     let large = "POST /api/pause HTTP/1.1\r\nContent-Length: 100000\r\n\r\n".to_owned();
-    let chunked = "POST /api/pause HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned();
-    let cases = [("*1\r\n$4\r\nPING\r\n\r\n".to_owned(), 400), (long, 431), (large, 413), (chunked, 411)];
+    let chunked = "POST /api/pause HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n".to_owned();
+    let cases = [("*1\r\n$4\r\nPING\r\n\r\n".to_owned(), 400), (long, 431), (large, 413), (chunked, 501)];
     for (bytes, code) in cases {
         let mut stream = http.stream();
         // The server may close before it has read all.
@@ -369,29 +389,6 @@ fn what_is_no_request_is_answered_and_closed() {
     }
     assert_eq!(http.exchange(b"BREW / HTTP/1.0\r\n\r\n").code, 404);
     assert_eq!(http.exchange(b"BREW /metrics HTTP/1.0\r\n\r\n").code, 405);
-}
-
-#[test]
-fn connections_beyond_the_limit_are_told_so_and_places_become_free() {
-    let http = Http::start(&[]);
-    let mut held: Vec<TcpStream> = Vec::new();
-    let is_full = |stream: &mut TcpStream| {
-        stream.write_all(b"GET /health/live HTTP/1.1\r\n\r\n").expect("the server reads");
-        let mut bytes = [0; 1024];
-        let n = stream.read(&mut bytes).expect("an answer comes");
-        answer(&bytes[..n]).code == 503
-    };
-    loop {
-        let mut stream = http.stream();
-        if is_full(&mut stream) {
-            break;
-        }
-        held.push(stream);
-        assert!(held.len() < 1000, "there is a limit");
-    }
-    assert_eq!(held.len(), 32);
-    held.clear();
-    wait_until("places are free", || !is_full(&mut http.stream()));
 }
 
 #[test]

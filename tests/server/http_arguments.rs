@@ -3,7 +3,7 @@
 use disque::resp::Value;
 
 use crate::http::Http;
-use crate::tools::bodies;
+use crate::tools::{bodies, text};
 
 const JSON: &str = "Content-Type: application/json\r\n";
 
@@ -63,4 +63,58 @@ fn head_and_options_change_nothing() {
     }
     assert_eq!(http.server.connect().run("QLEN q"), Value::Int(4));
     assert_eq!(code("HEAD /ping"), 200, "load balancers probe with it");
+}
+
+#[test]
+fn job_ids_need_no_escaping_in_a_path_or_query() {
+    let http = start();
+    let mut connection = http.server.connect();
+    let ids = std::iter::repeat_with(|| text(&connection.run("ADDJOB ids x 0")));
+    let ids: Vec<String> = ids.filter(|id| id.contains('/') && id.contains('+')).take(3).collect();
+    let shown = http.get(&format!("/show/{}", ids[0])).json();
+    assert_eq!(shown["result"][1], ids[0].as_str());
+    assert_eq!(http.get(&format!("/ackjob/{}/{}?{}", ids[0], ids[1], ids[2])).json()["result"], 3);
+}
+
+#[test]
+fn a_filter_needs_no_escaping_either() {
+    let http = start();
+    assert_eq!(http.get("/echo/<a>#`").json()["result"], "<a>#`");
+    http.get("/qpurge/q?WHERE=r>\"1\"+AND+r<4").json();
+    assert_eq!(bodies(&http.server.connect().run("GETJOB COUNT 9 FROM q")), ["1", "4"]);
+}
+
+#[test]
+fn json_may_begin_with_a_byte_order_mark() {
+    let http = start();
+    assert_eq!(http.post("/", JSON, "\u{feff}[\"QLEN\",\"q\"]\r\n").json()["result"], 4);
+    for path in ["/pipeline", "/multi-exec"] {
+        assert_eq!(http.post(path, JSON, "\u{feff}[[\"QLEN\",\"q\"]]").json()[0]["result"], 4);
+    }
+    let action = "Content-Type: application/json; charset=utf-8\r\nX-Disque-Action: 1\r\n";
+    let paused = http.post("/api/pause", action, "\u{feff}{\"queue\":\"q\",\"state\":\"in\"}");
+    assert_eq!(paused.json()["state"], "in");
+    assert_eq!(
+        http.post("/echo", JSON, "\u{feff}data").json()["result"],
+        "\u{feff}data",
+        "an argument is data"
+    );
+    let utf16 = http.post("/", JSON, "[\0\"\0P\0I\0N\0G\0\"\0]\0");
+    assert!(utf16.code == 400 && utf16.body.contains("UTF-16"), "{}", utf16.body);
+}
+
+#[test]
+fn multi_exec_runs_all_commands_or_none() {
+    let http = start();
+    let results =
+        http.post("/multi-exec", JSON, r#"[["ADDJOB","t","a",0],["ACKJOB","bad"],["GETJOB","FROM","none"]]"#);
+    let results = results.json();
+    assert!(results[0]["result"].is_string() && results[1]["error"].is_string(), "{results}");
+    assert_eq!(results[2], serde_json::json!({ "result": null }), "GETJOB does not block in a transaction");
+    let refused = http.post("/multi-exec", JSON, r#"[["ADDJOB","t","b",0],["NOSUCH"]]"#);
+    assert_eq!((refused.code, refused.body.as_str()), (400, r#"{"error":"ERR unknown command 'NOSUCH'"}"#));
+    http.server.connect().run("ACL SETUSER single on >secret ~* +@all -multi");
+    let single = format!("{JSON}Authorization: Bearer single:secret\r\n");
+    assert!(http.post("/multi-exec", &single, r#"[["ADDJOB","t","c",0]]"#).body.contains("NOPERM"));
+    assert_eq!(bodies(&http.server.connect().run("GETJOB COUNT 9 FROM t")), ["a"]);
 }

@@ -39,6 +39,8 @@ mod hardened;
 mod harm;
 mod http;
 mod http_arguments;
+mod http_connections;
+mod http_dashboard;
 mod leaks;
 mod lifetime;
 mod logs;

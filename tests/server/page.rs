@@ -1,10 +1,13 @@
-//! The web page in a real browser: `tests/page/test.mjs`, with Node and Chromium. Skipped, with a message, where one of
-//! them is missing: `apt-get install chromium nodejs`.
+//! The dashboard in a real browser, driven by the scripts in `tests/page`. Skipped, with a message, where a program is
+//! missing: `apt-get install chromium nodejs nginx-light`.
 
-use std::process::Command;
+use std::net::{Ipv4Addr, TcpStream};
+use std::process::{Child, Command};
 
-use crate::support::{Server, free_port};
 use disque::resp::Value;
+
+use crate::support::{Scratch, Server, free_port, skip_without};
+use crate::tools::wait_until;
 
 /// The first of these programs that can be run.
 fn program(names: &[&'static str]) -> Option<&'static str> {
@@ -55,22 +58,93 @@ fn fill(server: &Server) -> String {
     id
 }
 
-#[test]
-fn the_page_works_in_a_browser() {
+/// nginx with nothing but `proxy_pass`, which serves a dashboard at `/tools/disque/`.
+struct Nginx {
+    child: Child,
+    port: u16,
+    _dir: Scratch,
+}
+
+impl Nginx {
+    fn start(upstream: &str) -> Option<Nginx> {
+        let is_installed = |name: &&str| Command::new(name).arg("-v").output().is_ok();
+        let program = ["nginx", "/usr/sbin/nginx"].into_iter().find(is_installed)?;
+        let (dir, port) = (Scratch::new(), free_port());
+        let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+        let temp_paths = temp_paths.map(|name| format!("{name}_temp_path {name};")).join(" ");
+        let config = format!(
+            "daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
+             http {{
+                 access_log off; {temp_paths}
+                 server {{ listen 127.0.0.1:{port}; location /tools/disque/ {{ proxy_pass {upstream}; }} }}
+             }}"
+        );
+        std::fs::write(dir.path().join("nginx.conf"), config).expect("the directory is writable");
+        let child =
+            Command::new(program).args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir.path()).spawn();
+        let nginx = Nginx { child: child.expect("nginx runs"), port, _dir: dir };
+        wait_until("nginx listens", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
+        Some(nginx)
+    }
+
+    fn url(&self, host: &str) -> String {
+        format!("http://{host}:{}/tools/disque/", self.port)
+    }
+}
+
+impl Drop for Nginx {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Runs a script of `tests/page`, which must report at least `cases` successes.
+fn run_script(name: &str, args: &[&str], cases: usize) {
     let browser = program(&["chromium", "chromium-browser", "google-chrome"]);
     let (Some(browser), Some(node)) = (browser, program(&["node"])) else {
-        return crate::support::skip_without("Chromium and Node (apt-get install chromium nodejs)");
+        return skip_without("Chromium and Node (apt-get install chromium nodejs)");
     };
-    let (server, url) = start(&[]);
-    let id = fill(&server);
-    let (_guarded, guarded_url) = start(&["--requirepass", "sekret"]);
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/test.mjs");
-    let run = Command::new(node)
-        .args(["--experimental-websocket", script, browser, &url, &guarded_url, &id])
-        .output()
-        .expect("Node runs");
+    let script = format!("{}/tests/page/{name}", env!("CARGO_MANIFEST_DIR"));
+    let run = Command::new(node).args(["--experimental-websocket", &script, browser]).args(args).output();
+    let run = run.expect("Node runs");
     let said = String::from_utf8_lossy(&run.stdout).into_owned() + &String::from_utf8_lossy(&run.stderr);
     println!("{said}");
     assert!(run.status.success(), "{said}");
-    assert!(said.matches("ok ").count() >= 10, "all cases ran: {said}");
+    assert!(said.matches("ok ").count() >= cases, "all cases ran: {said}");
+}
+
+#[test]
+fn the_dashboard_works_behind_nginx_under_a_sub_path() {
+    let (server, url) = start(&[]);
+    let id = fill(&server);
+    let (_guarded, guarded_url) = start(&["--requirepass", "sekret"]);
+    let (Some(proxy), Some(guarded_proxy)) = (Nginx::start(&url), Nginx::start(&guarded_url)) else {
+        return skip_without("nginx (apt-get install nginx-light)");
+    };
+    run_script("test.mjs", &[&proxy.url("dashboard.test"), &guarded_proxy.url("dashboard.test"), &id], 15);
+}
+
+#[test]
+fn a_tenant_uses_the_dashboard_directly_and_behind_nginx() {
+    let (server, url) = start(&["--maxmemory", "64mb"]);
+    let Some(proxy) = Nginx::start(&url) else { return skip_without("nginx (apt-get install nginx-light)") };
+    let mut connection = server.connect();
+    for command in [
+        "ACL SETUSER shop on >secret ~shop.* +@all",
+        "QCONF SET shop.* retry 20m",
+        "QBIND shop.events shop.mail WHERE total>100",
+        "ADDJOB shop.events published 0 ATTR total 500",
+        "ADDJOB other hidden 0 DELAY 3600",
+        r#"ADDJOB shop.json {"id":9007199254740993,"price":1.10,"tags":[],"s":"a,\"{"} 0"#,
+        "PAUSE shop.json out",
+        "CLIENT SETNAME mailer-1",
+        "GETJOB FROM shop.mail",
+    ] {
+        assert!(!matches!(connection.run(command), Value::Error(_)), "{command}");
+    }
+    (0..6).for_each(|number| {
+        drop(connection.run(&format!("ADDJOB shop.later job-{number} 0 DELAY {}", 3600 + number)))
+    });
+    run_script("tenant.mjs", &[&url, &proxy.url("127.0.0.1")], 7);
 }

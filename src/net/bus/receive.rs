@@ -146,7 +146,11 @@ impl Server {
             match message {
                 Ok(message) => {
                     self.bus.traffic.count_message_in();
-                    self.step(Input::Message { via, header: &header, message }, u32::MAX);
+                    if Server::requests_report(&message) {
+                        self.send_report(Input::Message { via, header: &header, message });
+                    } else {
+                        self.step(Input::Message { via, header: &header, message }, u32::MAX);
+                    }
                 }
                 Err(error) => self.drop_frame(slot, error),
             }

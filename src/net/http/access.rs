@@ -7,18 +7,27 @@ use super::caller::Caller;
 use super::request::{Method, Request};
 use super::response::Response;
 
-/// How long the answer to a wrong password waits, so that nobody can try many.
-pub(super) const WRONG_PASSWORD: Duration = Duration::from_millis(250);
+/// The delay before a wrong password is refused, which slows down guessing.
+const WRONG_PASSWORD: Duration = Duration::from_millis(250);
 
-/// The header field without which nothing is changed. Pages from elsewhere cannot send it without being asked first, and
-/// nobody here says yes.
-const ACTION_FIELD: &str = "x-disque-action";
+/// Every dashboard action needs this header. Another origin can only send it after a CORS preflight, which is never granted.
+const ACTION_HEADER: &str = "x-disque-action";
+/// The `SameSite=Strict` cookie in which the dashboard repeats the header's value.
+const TOKEN_COOKIE: &[u8] = b"disque-csrf=";
+const MIN_TOKEN_LEN: usize = 16;
+
+/// Delays the refusal of a request that has brought credentials.
+pub(super) async fn delay_wrong_password(request: &Request) {
+    if request.header("authorization").is_some() {
+        tokio::time::sleep(WRONG_PASSWORD).await;
+    }
+}
 
 /// The answer to a request that proves no user.
 pub(super) fn ask_for_password() -> Response {
     let refusal =
         Response::text(401, "this needs the server's password (requirepass), or a user with its password\n");
-    refusal.with("WWW-Authenticate", "Basic realm=\"disque\", charset=\"UTF-8\"")
+    refusal.with("www-authenticate", "Basic realm=\"disque\", charset=\"UTF-8\"")
 }
 
 /// Without a password, pages and jobs are only given to those who name this machine by an address or as localhost: a
@@ -39,19 +48,34 @@ fn is_own_name(host: &str) -> bool {
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-/// Refuses requests that a page from elsewhere made the browser send.
-pub(super) fn check_own_page(request: &Request) -> Result<(), Response> {
-    let from_elsewhere = request.header("sec-fetch-site").is_some_and(|site| site != b"same-origin");
-    let origin = request.header("origin").map(|origin| {
-        let name = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
-        name.unwrap_or(origin)
-    });
-    let foreign = origin.is_some_and(|origin| Some(origin) != request.header("host"));
-    let plain = request.header("content-type") != Some(b"application/json".as_slice());
-    if request.header(ACTION_FIELD).is_none() || from_elsewhere || foreign || plain {
-        return Err(Response::text(403, "actions come from this server's own page\n"));
+/// Refuses cross-site request forgery.
+///
+/// A reverse proxy may rewrite `Host`, so that it differs from `Origin`. Browsers then prove the origin with `Sec-Fetch-Site`.
+/// They send that only to HTTPS and localhost; elsewhere the dashboard proves it with a double-submit cookie.
+pub(super) fn check_same_origin(request: &Request) -> Result<(), Response> {
+    let is_same_origin = match (request.header("sec-fetch-site"), request.header("origin")) {
+        (Some(site), _) => site == b"same-origin",
+        (None, Some(origin)) => {
+            let host = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
+            (host.is_some() && host == request.header("host")) || has_token(request)
+        }
+        (None, None) => true,
+    };
+    if is_same_origin && request.header(ACTION_HEADER).is_some() && request.is_json() {
+        return Ok(());
     }
-    Ok(())
+    Err(Response::text(
+        403,
+        "actions must come from this server's dashboard; behind a proxy, allow its cookie\n",
+    ))
+}
+
+fn has_token(request: &Request) -> bool {
+    let Some(token) = request.header(ACTION_HEADER).filter(|token| token.len() >= MIN_TOKEN_LEN) else {
+        return false;
+    };
+    let mut cookies = request.headers("cookie").flat_map(|line| line.split(|byte| *byte == b';'));
+    cookies.any(|cookie| cookie.trim_ascii().strip_prefix(TOKEN_COOKIE) == Some(token))
 }
 
 /// Who may run commands; else the status and why.
@@ -84,8 +108,7 @@ fn check_local_program(request: &Request, peer: SocketAddr) -> Result<(), (u16, 
     if browser || has("origin") || has("referer") || has("sec-fetch-site") || !is_own_name(host) {
         return Err((403, "ERR web pages may not run commands; programs ask for an IP address or localhost"));
     }
-    let kind = request.header("content-type").unwrap_or_default();
-    if request.method == Method::Post && !kind.to_ascii_lowercase().starts_with(b"application/json") {
+    if request.method == Method::Post && !request.is_json() {
         return Err((403, "ERR send commands with Content-Type: application/json"));
     }
     Ok(())
@@ -93,15 +116,15 @@ fn check_local_program(request: &Request, peer: SocketAddr) -> Result<(), (u16, 
 
 #[cfg(test)]
 mod tests {
-    use super::super::caller::Door;
+    use super::super::caller::Authenticator;
     use super::super::request::tests::parsed;
     use super::*;
     use crate::acl::Users;
 
     const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 5);
 
-    fn door(password: Option<&[u8]>) -> Door {
-        Door { users: Users::default(), requirepass: password.map(<[u8]>::to_vec) }
+    fn authenticator(password: Option<&[u8]>) -> Authenticator {
+        Authenticator { users: Users::default(), requirepass: password.map(<[u8]>::to_vec) }
     }
 
     fn asking(fields: &str) -> Request {
@@ -110,7 +133,7 @@ mod tests {
 
     #[test]
     fn the_password_is_taken_as_basic_and_as_bearer() {
-        let admitted = |fields: &str| door(Some(b"se:kret")).caller(&asking(fields), PEER).is_some();
+        let admitted = |fields: &str| authenticator(Some(b"se:kret")).caller(&asking(fields), PEER).is_some();
         assert!(admitted("Authorization: Bearer se:kret"));
         assert!(admitted("authorization: bearer  se:kret"));
         // any:se:kret
@@ -127,7 +150,7 @@ mod tests {
         ] {
             assert!(!admitted(fields), "{fields}");
         }
-        assert!(door(None).caller(&asking("X: y"), PEER).is_some());
+        assert!(authenticator(None).caller(&asking("X: y"), PEER).is_some());
     }
 
     #[test]
@@ -148,7 +171,9 @@ mod tests {
             let text = format!("{line} HTTP/1.1\r\nHost: 127.0.0.1:8711\r\n{fields}\r\n");
             let peer = SocketAddr::new(ip.parse().expect("an address"), 5);
             let request = parsed(&text);
-            check_program(&request, door(password).caller(&request, peer)).map(drop).map_err(|(code, _)| code)
+            check_program(&request, authenticator(password).caller(&request, peer))
+                .map(drop)
+                .map_err(|(code, _)| code)
         };
         let json = "Content-Type: application/json\r\n";
         assert_eq!(from("127.0.0.1", "GET /ping", "User-Agent: curl/8\r\n", None), Ok(()));
@@ -179,11 +204,18 @@ mod tests {
     #[test]
     fn actions_come_from_the_own_page() {
         let admitted = |fields: &str| {
-            check_own_page(&asking(&format!("Host: h:1\r\nContent-Type: application/json\r\n{fields}")))
+            check_same_origin(&asking(&format!("Host: h:1\r\nContent-Type: application/json\r\n{fields}")))
                 .is_ok()
         };
         assert!(admitted("X-Disque-Action: pause\r\nOrigin: http://h:1\r\nSec-Fetch-Site: same-origin"));
         assert!(admitted("X-Disque-Action: pause"), "programs need no origin");
+        let proxied = "X-Disque-Action: 0123456789abcdef\r\nOrigin: http://proxy.example";
+        assert!(admitted(&format!("{proxied}\r\nSec-Fetch-Site: same-origin")));
+        assert!(admitted(&format!("{proxied}\r\nCookie: a=b; disque-csrf=0123456789abcdef")));
+        assert!(!admitted(&format!("{proxied}\r\nCookie: disque-csrf=fedcba9876543210")));
+        assert!(!admitted(&format!(
+            "{proxied}\r\nCookie: disque-csrf=0123456789abcdef\r\nSec-Fetch-Site: same-site"
+        )));
         for fields in [
             "Origin: http://h:1",
             "X-Disque-Action: pause\r\nOrigin: http://evil.example",
@@ -195,6 +227,6 @@ mod tests {
             assert!(!admitted(fields), "{fields}");
         }
         let form = "Host: h\r\nX-Disque-Action: pause\r\nContent-Type: text/plain";
-        assert!(check_own_page(&asking(form)).is_err());
+        assert!(check_same_origin(&asking(form)).is_err());
     }
 }

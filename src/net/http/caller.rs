@@ -8,12 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::request::Request;
 use super::response::Response;
-use crate::acl::{User, Users, Verified};
+use crate::acl::{self, User, Users, Verified};
+use crate::engine;
 use crate::types::FoundJob;
 use crate::types::extras::{ENDED, ENDED_IN};
 
-/// The users and the password, as the event loop has last told them.
-pub(super) struct Door {
+/// The users and the password, as the event loop last published them.
+pub(super) struct Authenticator {
     pub(super) users: Users,
     pub(super) requirepass: Option<Vec<u8>>,
 }
@@ -28,7 +29,7 @@ pub(super) struct Caller {
     pub(super) peer: SocketAddr,
 }
 
-impl Door {
+impl Authenticator {
     /// Who asks; `None` if the request proves nothing and must.
     ///
     /// HTTP basic brings user and password; a name that no user has means the default user. A bearer token is `user:password`,
@@ -86,10 +87,21 @@ impl Caller {
         }
     }
 
-    /// Whether the user may see a job, or the trace of one.
+    /// Whether the user may see a job or a completion record.
     pub(super) fn sees(&self, found: &FoundJob<'_>) -> bool {
-        let extras = &found.job.extras;
-        let queue = if extras.get(ENDED).is_some() { extras.get(ENDED_IN) } else { Some(&*found.job.queue) };
-        self.user.may_read(queue.unwrap_or(b"*"))
+        self.user.may_read(queue_of(found).unwrap_or(b"*"))
     }
+
+    /// Whether the user has the queue permissions for an engine request that names no job.
+    pub(super) fn may(&self, request: &engine::Request<'_>) -> bool {
+        let mut is_allowed = true;
+        acl::needs(request, &mut |need| is_allowed &= self.user.may(need, |_| None).is_ok());
+        is_allowed
+    }
+}
+
+/// The queue of a job, or of a completion record that names one.
+pub(super) fn queue_of<'a>(found: &'a FoundJob<'_>) -> Option<&'a [u8]> {
+    let extras = &found.job.extras;
+    if extras.get(ENDED).is_some() { extras.get(ENDED_IN) } else { Some(&found.job.queue) }
 }

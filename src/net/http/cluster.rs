@@ -1,53 +1,62 @@
-//! What all nodes know together: queues in numbers, and jobs in any state.
+//! Cluster-wide queue statistics and job searches.
 //!
-//! Every node tells it a piece at a time (`engine/pieces.rs`), and here the pieces are put together. All who look at queues
-//! within a moment get the same figures, so that many open pages cost no more than one.
+//! Every node reports one page at a time (`engine/pieces.rs`), and the pages are merged here. Queue statistics are cached
+//! briefly, so many open dashboards cost no more than one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::rc::Rc;
+use std::time::Duration;
 
-use super::Shared;
-use super::gather::NoAnswer;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use super::App;
+use super::caller::{Caller, queue_of};
+use super::mailbox::Unavailable;
+use super::response::Response;
 use crate::acl::User;
-use crate::types::{FoundJob, JobSearch, NodeId, Piece, QueueFigures, UnixMillis};
+use crate::types::{FoundJob, JobId, JobSearch, NodeId, Piece, QueueFigures, UnixMillis};
 
-/// How long a node may take for a piece.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// For how long figures of queues are good enough for the next one who asks.
-const FRESH: Duration = Duration::from_millis(900);
-/// Gathering figures takes at most this part of the time, however long it takes.
-const SHARE: u32 = 20;
+/// How long a node may take for a page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Queue statistics are cached for this long, or for [`CACHE_FACTOR`] times what it took to gather them.
+const MIN_CACHE_TIME: Duration = Duration::from_millis(900);
+const CACHE_FACTOR: u32 = 20;
+/// The most scans that one search across a user's queues may take.
+const MAX_SCOPES: usize = 32;
 
-/// Who has told what they know.
+/// Which nodes a result covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sources {
-    /// Nodes that have told all.
+    /// Nodes that have sent all their pages.
     pub(super) nodes: u64,
-    /// Members that have not: they are away, slow, or of an older version.
+    /// Members that have not: they are unreachable, slow, or of an older release.
     pub(super) silent: u64,
 }
 
 /// All queues of the cluster.
 #[derive(Debug)]
 pub(super) struct Queues {
-    /// By name.
+    /// Sorted by name.
     pub(super) rows: Vec<QueueFigures>,
-    /// Sums over all.
     pub(super) totals: QueueFigures,
     pub(super) sources: Sources,
     pub(super) now: UnixMillis,
 }
 
 impl Queues {
-    /// Those that a user may see, with their sums.
-    pub(super) fn seen_by(self: Arc<Queues>, user: &User) -> Arc<Queues> {
+    /// The queues that a user may read, with their totals.
+    pub(super) fn seen_by(self: Rc<Queues>, user: &User) -> Rc<Queues> {
         if user.may_read(b"*") {
             return self;
         }
         let rows: Vec<QueueFigures> =
             self.rows.iter().filter(|row| user.may_read(&row.name)).cloned().collect();
-        Arc::new(Queues { totals: totals_of(&rows), rows, sources: self.sources, now: self.now })
+        Rc::new(Queues { totals: totals_of(&rows), rows, sources: self.sources, now: self.now })
+    }
+
+    pub(super) fn get(&self, name: &[u8]) -> Option<&QueueFigures> {
+        self.rows.binary_search_by(|row| (*row.name).cmp(name)).ok().map(|at| &self.rows[at])
     }
 }
 
@@ -58,123 +67,181 @@ fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFig
     totals
 }
 
-/// Figures that were gathered lately.
-pub(super) struct Gathered {
-    queues: Arc<Queues>,
-    good_until: Instant,
+/// The latest queue statistics and when they expire.
+#[derive(Default)]
+pub(super) struct QueueCache(Mutex<Option<(Rc<Queues>, Instant)>>);
+
+impl QueueCache {
+    pub(super) async fn invalidate(&self) {
+        *self.0.lock().await = None;
+    }
 }
 
-/// Some of the jobs that were looked for.
-#[derive(Debug)]
+/// The result of a job search.
+#[derive(Debug, Default)]
 pub(super) struct Jobs {
-    /// How many there are in all.
+    /// How many jobs match.
     pub(super) matches: u64,
-    /// The first ones.
+    /// The first of them.
     pub(super) jobs: Vec<FoundJob<'static>>,
     pub(super) sources: Sources,
     pub(super) now: UnixMillis,
 }
 
-impl Shared {
-    /// All queues of the cluster.
-    pub(super) fn cluster_queues(&self) -> Result<Arc<Queues>, NoAnswer> {
-        // Whoever comes meanwhile waits for the same figures.
-        let mut gathered = self.gathered.lock();
-        if let Some(known) = gathered.as_ref().filter(|known| known.good_until > Instant::now()) {
-            return Ok(Arc::clone(&known.queues));
+impl Jobs {
+    /// Merges a page in, and narrows the search to jobs that could still be among the first.
+    fn merge(&mut self, page: Piece<'static>, search: &mut JobSearch<'static>) {
+        self.matches += page.matches;
+        self.jobs.extend(page.jobs);
+        self.jobs.sort_unstable_by_key(FoundJob::place);
+        if search.latest_first {
+            self.jobs.reverse();
+        }
+        let mut seen = BTreeSet::new();
+        self.jobs.retain(|found| seen.insert(found.job.id));
+        if self.jobs.len() >= search.most as usize {
+            self.jobs.truncate(search.most as usize);
+            search.before = self.jobs.last().map(FoundJob::place).or(search.before);
+        }
+    }
+}
+
+impl App {
+    pub(super) async fn cluster_queues(&self) -> Result<Rc<Queues>, Unavailable> {
+        // Concurrent requests wait for the same scan.
+        let mut cache = self.queue_cache.0.lock().await;
+        if let Some((queues, _)) = cache.as_ref().filter(|(_, expiry)| *expiry > Instant::now()) {
+            return Ok(Rc::clone(queues));
         }
         let begin = Instant::now();
         let mut queues: BTreeMap<Box<[u8]>, QueueFigures> = BTreeMap::new();
-        let (sources, now) = self.go_through(&mut None, |_, piece, _| {
-            for queue in piece.queues {
-                match queues.get_mut(&queue.name) {
-                    Some(known) => known.add(&queue),
-                    None => drop(queues.insert(queue.name.clone(), queue)),
+        let (sources, now) = self
+            .scan_nodes(0, &mut None, |_, page, _| {
+                for queue in page.queues {
+                    match queues.get_mut(&queue.name) {
+                        Some(known) => known.add(&queue),
+                        None => drop(queues.insert(queue.name.clone(), queue)),
+                    }
                 }
-            }
-        })?;
+            })
+            .await?;
         let totals = totals_of(queues.values());
         let rows = queues.into_values().filter(|queue| !only_keeps_letters(queue)).collect();
-        let queues = Arc::new(Queues { rows, totals, sources, now });
-        let good_until = Instant::now() + FRESH.max(begin.elapsed() * SHARE);
-        *gathered = Some(Gathered { queues: Arc::clone(&queues), good_until });
+        let queues = Rc::new(Queues { rows, totals, sources, now });
+        // Waiting for a silent node is no work, and must not freeze the dashboard during an outage.
+        let work =
+            begin.elapsed().saturating_sub(if sources.silent > 0 { PAGE_TIMEOUT } else { Duration::ZERO });
+        *cache = Some((Rc::clone(&queues), Instant::now() + MIN_CACHE_TIME.max(work * CACHE_FACTOR)));
         Ok(queues)
     }
 
-    /// Something was changed that whoever looks next must see.
-    pub(super) fn forget_figures(&self) {
-        *self.gathered.lock() = None;
+    /// The first matching jobs that the caller may see, from all nodes.
+    pub(super) async fn cluster_jobs(
+        &self,
+        search: JobSearch<'static>,
+        caller: &Caller,
+    ) -> Result<Jobs, Response> {
+        let is_by_id = JobId::parse(&search.text).is_ok();
+        let scopes = if search.queue.is_some() || is_by_id || caller.user.may_read(b"*") {
+            vec![search.queue.clone()]
+        } else {
+            let queues = self.cluster_queues().await?;
+            scopes_of(&caller.user, &queues).into_iter().map(|scope| Some(scope.into())).collect()
+        };
+        if scopes.len() > MAX_SCOPES {
+            return Err(Response::text(
+                400,
+                "the user's patterns match too many separate queues; choose one\n",
+            ));
+        }
+        // An ID finds its job in any queue, and dead letters lie in another queue than the one that is named.
+        let named = search.queue.clone().filter(|_| !is_by_id && !search.dead);
+        let is_shown = |job: &FoundJob<'_>| {
+            caller.sees(job) && named.as_deref().is_none_or(|named| queue_of(job) == Some(named))
+        };
+        let _permit = self.dashboard_scans.acquire().await;
+        let (mut found, mut search) = (Jobs::default(), Some(search));
+        for scope in scopes {
+            search.iter_mut().for_each(|search| search.queue.clone_from(&scope));
+            (found.sources, found.now) = self
+                .scan_nodes(0, &mut search, |_, mut page, search| {
+                    // Nodes know no permissions, and those of older releases ignore the queue of completion records.
+                    if !page.jobs.iter().all(is_shown) {
+                        page.jobs.retain(is_shown);
+                        page.matches = page.jobs.len() as u64;
+                    }
+                    found.merge(page, search.as_mut().expect("the scan keeps the search"));
+                })
+                .await?;
+        }
+        Ok(found)
     }
 
-    /// The first of the jobs that are looked for, in all nodes.
-    pub(super) fn cluster_jobs(&self, search: JobSearch<'static>) -> Result<Jobs, NoAnswer> {
-        let most = search.most as usize;
-        let (mut jobs, mut matches) = (Vec::new(), 0);
-        let (sources, now) = self.go_through(&mut Some(search), |_, piece, search| {
-            matches += piece.matches;
-            jobs.extend(piece.jobs);
-            let search = search.as_mut().expect("it stays");
-            jobs.sort_unstable_by_key(FoundJob::place);
-            if search.latest_first {
-                jobs.reverse();
-            }
-            let mut seen = BTreeSet::new();
-            jobs.retain(|found| seen.insert(found.job.id));
-            if jobs.len() >= most {
-                jobs.truncate(most);
-                // Nobody need tell of those that would come behind these.
-                search.before = jobs.last().map(FoundJob::place).or(search.before);
-            }
-        })?;
-        Ok(Jobs { matches, jobs, sources, now })
-    }
-
-    /// What each node knows of one job.
-    pub(super) fn everywhere(
+    /// One job on each node that knows it.
+    pub(super) async fn replicas(
         &self,
         id: &[u8],
-    ) -> Result<(Vec<(NodeId, FoundJob<'static>)>, UnixMillis), NoAnswer> {
-        let search = JobSearch { text: id.to_vec().into(), most: 1, ..JobSearch::default() };
+    ) -> Result<(Vec<(NodeId, FoundJob<'static>)>, UnixMillis), Unavailable> {
+        let _permit = self.dashboard_scans.acquire().await;
+        let mut search = Some(JobSearch { text: id.to_vec().into(), most: 1, ..JobSearch::default() });
         let mut found = Vec::new();
-        let (_, now) = self.go_through(&mut Some(search), |node, piece, _| {
-            found.extend(piece.jobs.into_iter().map(|job| (node, job)));
-        })?;
+        let take = |node, page: Piece<'static>, _: &mut _| {
+            found.extend(page.jobs.into_iter().map(|job| (node, job)))
+        };
+        let (_, now) = self.scan_nodes(0, &mut search, take).await?;
         Ok((found, now))
     }
 
-    /// Has all nodes tell everything that is asked for, each piece by piece and all at the same time.
-    fn go_through(
+    /// Fetches all pages from `cursor` on, from all nodes in parallel. `take` may narrow the search.
+    pub(super) async fn scan_nodes(
         &self,
+        cursor: u64,
         search: &mut Option<JobSearch<'static>>,
         mut take: impl FnMut(NodeId, Piece<'static>, &mut Option<JobSearch<'static>>),
-    ) -> Result<(Sources, UnixMillis), NoAnswer> {
-        let ((nodes, silent), now) = self.ask_loaded(|server| (server.engine.nodes_to_ask(), server.now))?;
+    ) -> Result<(Sources, UnixMillis), Unavailable> {
+        let ((nodes, silent), now) =
+            self.event_loop.call_loaded(|server| (server.engine.nodes_to_ask(), server.now)).await?;
         let mut sources = Sources { nodes: 0, silent };
-        let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, 0)).collect();
+        let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, cursor)).collect();
         while !open.is_empty() {
-            let (asked, wanted) = (open.clone(), search.clone());
-            let answers = self.ask(move |server| {
-                let ask = |(node, cursor)| server.ask_piece(node, cursor, wanted.clone());
-                asked.into_iter().map(ask).collect::<Vec<_>>()
-            })?;
-            let until = Instant::now() + PATIENCE;
-            let mut unfinished = Vec::new();
-            for ((node, _), answer) in open.into_iter().zip(answers) {
-                let Ok(piece) = answer.recv_timeout(until.saturating_duration_since(Instant::now())) else {
+            let (cursors, wanted) = (std::mem::take(&mut open), search.clone());
+            let pages = self.event_loop.call(move |server| {
+                let request = |(node, cursor)| (node, server.request_page(node, cursor, wanted.clone()));
+                cursors.into_iter().map(request).collect::<Vec<_>>()
+            });
+            let pages = pages.await?;
+            let deadline = Instant::now() + PAGE_TIMEOUT;
+            for (node, page) in pages {
+                let Ok(Ok(page)) = timeout_at(deadline, page).await else {
                     sources.silent += 1;
                     continue;
                 };
-                if piece.next == 0 {
-                    sources.nodes += 1
-                } else {
-                    unfinished.push((node, piece.next))
+                match page.next {
+                    0 => sources.nodes += 1,
+                    next => open.push((node, next)),
                 }
-                take(node, piece, search);
+                take(node, page, search);
             }
-            open = unfinished;
         }
         Ok((sources, now))
     }
+}
+
+/// Disjoint names and `prefix*` patterns that cover all queues that the user may read.
+fn scopes_of(user: &User, queues: &Queues) -> Vec<Vec<u8>> {
+    let patterns = user.queue_rules().filter_map(|rule| Some(rule.split_once('~')?.1.as_bytes().to_vec()));
+    let plain = patterns.filter(|pattern| !pattern.iter().rev().skip(1).any(|byte| b"*?[\\".contains(byte)));
+    let existing = queues.rows.iter().map(|row| row.name.to_vec());
+    let mut scopes: Vec<Vec<u8>> = plain.chain(existing).filter(|scope| user.may_read(scope)).collect();
+    // A pattern sorts directly before everything that it covers.
+    scopes.sort_by(|a, b| {
+        let key = |scope| <[u8]>::strip_suffix(scope, b"*").map_or((scope, 1), |prefix| (prefix, 0));
+        key(a).cmp(&key(b))
+    });
+    scopes.dedup_by(|later, kept| {
+        later == kept || kept.strip_suffix(b"*").is_some_and(|prefix| later.starts_with(prefix))
+    });
+    scopes
 }
 
 /// Whether a queue only keeps dead letters. They are shown with the queue that they come from.

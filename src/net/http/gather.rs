@@ -1,59 +1,25 @@
-//! What the event loop is asked for, in pieces that it does not notice.
+//! This node's metrics and overview, read from the event loop in small batches.
 
 use std::fs;
-use std::sync::mpsc;
-use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit};
 
-use super::Shared;
-use super::response::Response;
+use super::App;
+use super::health::Condition;
+use super::mailbox::Unavailable;
 use crate::admin::{
-    self, CpuFacts, Loading, MemoryFacts, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, ServerFacts,
+    self, CpuFacts, MemoryFacts, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, ServerFacts,
 };
 use crate::bus::{NodeFlags, NodesConf};
 use crate::engine::QueueFacts;
 use crate::net::process;
 use crate::net::server::Server;
-use crate::types::{Millis, UnixMillis};
+use crate::types::UnixMillis;
 
-/// How long the event loop may take to answer a question before it counts as stuck.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How many queues one question is about: each costs up to half a microsecond.
-const QUEUES_PER_QUESTION: usize = 512;
+/// How many queues one call reads. Each takes up to half a microsecond.
+const QUEUES_PER_CALL: usize = 512;
 
-/// Why the event loop did not answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NoAnswer {
-    /// It is busy with something, or stuck.
-    Late,
-    /// It is reading the append-only file: there is nothing to be told yet.
-    Loading,
-}
-
-impl From<NoAnswer> for Response {
-    fn from(why: NoAnswer) -> Response {
-        Response::unavailable(match why {
-            NoAnswer::Late => "the event loop has not answered for 2 seconds\n",
-            NoAnswer::Loading => "the append-only file is being loaded\n",
-        })
-    }
-}
-
-/// How the server does.
-#[derive(Clone, Debug)]
-pub(super) struct Condition {
-    pub(super) loading: Option<Loading>,
-    pub(super) leaving: bool,
-    /// No other node takes this one for a member.
-    pub(super) refused: bool,
-    /// For how long clients are still paused, if they are.
-    pub(super) paused: Option<Millis>,
-    /// Why the append-only file cannot be written, if so.
-    pub(super) aof_failure: Option<String>,
-}
-
-/// What the page tells about the node.
+/// What the dashboard shows about this node.
 #[derive(Clone, Debug)]
 pub(super) struct Overview {
     pub(super) now: UnixMillis,
@@ -71,57 +37,35 @@ pub(super) struct Overview {
     pub(super) nodes: NodesConf,
 }
 
-impl Shared {
-    /// Has this done in the event loop, between two steps, and waits for what comes of it.
-    pub(super) fn ask<T: Send + 'static>(
-        &self,
-        question: impl FnOnce(&mut Server) -> T + Send + 'static,
-    ) -> Result<T, NoAnswer> {
-        let (answer, answers) = mpsc::sync_channel(1);
-        let asked = self.questions.try_send(Box::new(move |server| {
-            // Nobody waits any more if it took too long.
-            let _ = answer.send(question(server));
-        }));
-        asked.map_err(|_| NoAnswer::Late)?;
-        self.waker.wake().map_err(|_| NoAnswer::Late)?;
-        answers.recv_timeout(PATIENCE).map_err(|_| NoAnswer::Late)
-    }
-
-    /// The same, for figures that mean nothing before the append-only file is loaded.
-    pub(super) fn ask_loaded<T: Send + 'static>(
-        &self,
-        question: impl FnOnce(&mut Server) -> T + Send + 'static,
-    ) -> Result<T, NoAnswer> {
-        let answer = self.ask(|server| server.aof.load.is_none().then(|| question(server)))?;
-        answer.ok_or(NoAnswer::Loading)
-    }
-
-    /// All queues, in no order, and the time.
-    pub(super) fn queues(&self) -> Result<(Vec<QueueFacts>, UnixMillis), NoAnswer> {
+impl App {
+    /// All queues of this node in no particular order, and the time.
+    async fn local_queues(&self) -> Result<(Vec<QueueFacts>, UnixMillis), Unavailable> {
         let mut queues: Vec<QueueFacts> = Vec::new();
         let (mut from, mut now) = (Some(0), UnixMillis(0));
         while let Some(at) = from {
-            let (mut found, next, asked_at) = self.ask_loaded(move |server| {
+            let batch = self.event_loop.call_loaded(move |server| {
                 let mut found = Vec::new();
-                let next = server.engine.queues_from(at, QUEUES_PER_QUESTION, |queue| found.push(queue));
+                let next = server.engine.queues_from(at, QUEUES_PER_CALL, |queue| found.push(queue));
                 (found, next, server.now)
-            })?;
+            });
+            let (mut found, next, time) = batch.await?;
             queues.append(&mut found);
-            (from, now) = (next, asked_at);
+            (from, now) = (next, time);
         }
         Ok((queues, now))
     }
 
-    /// What /metrics answers.
-    pub(super) fn metrics(&self) -> Result<String, NoAnswer> {
-        let (mut text, started_ms) = self.ask(|server| (server.node_metrics(), server.operator.started.0))?;
+    /// The body of `/metrics`.
+    pub(super) async fn metrics(&self) -> Result<String, Unavailable> {
+        let _permit = self.metrics_scans.acquire().await;
+        let (mut text, started_ms) =
+            self.event_loop.call(|server| (server.node_metrics(), server.operator.started.0)).await?;
         text.push_str(&admin::process_metrics(&process_facts(started_ms)));
-        let (queues, now) = match self.queues() {
-            Err(NoAnswer::Loading) => (Vec::new(), UnixMillis(0)),
+        let (queues, now) = match self.local_queues().await {
+            Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
             queues => queues?,
         };
-        let limit = self.settings().metrics_queues;
-        text.push_str(&queue_text(&queues, now, limit));
+        text.push_str(&queue_text(&queues, now, self.settings().metrics_queues));
         Ok(text)
     }
 }
@@ -183,7 +127,7 @@ impl Server {
         self.operator.traffic.turn(self.now);
         let used = self.engine.memory_use().total();
         self.operator.saw_memory(used);
-        let http = self.http.as_ref().expect("it has asked").facts();
+        let http = self.http.as_ref().expect("calls come from the mailbox").statistics();
         let mut info = self.counts();
         info.server = ServerFacts { started: self.operator.started, ..ServerFacts::default() };
         info.memory = MemoryFacts {
@@ -197,17 +141,7 @@ impl Server {
         admin::node_metrics(&MetricsSource { info, leaving: self.engine.is_leaving(), nodes, http: &http })
     }
 
-    pub(super) fn condition(&self) -> Condition {
-        Condition {
-            loading: self.aof.load.as_ref().map(|load| load.facts()),
-            leaving: self.engine.is_leaving(),
-            refused: self.engine.cluster_info().refused,
-            paused: self.paused_until.map(|until| until.since(self.now)),
-            aof_failure: self.aof.failure().map(str::to_owned),
-        }
-    }
-
-    pub(super) fn overview(&self) -> Overview {
+    pub(super) fn overview(&mut self) -> Overview {
         let aof = self.aof.facts(self.now);
         Overview {
             now: self.now,

@@ -1,17 +1,16 @@
-//! The data of the web page as JSON, and the actions that it asks for.
+//! The dashboard's data as JSON, and the commands for its actions.
 //!
 //! Names and bodies are any bytes: text where they are UTF-8, else `{"base64": "…"}`. The page shows them as text and
 //! never as markup. Times are milliseconds since 1970, spans milliseconds; both are numbers.
-
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use super::caller::queue_of;
 use super::cluster::{Jobs, Queues};
 use super::gather::Overview;
-use super::history::Point;
+use super::history::{Chart, Point};
 use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
 use crate::types::extras::{ENDED, ExtraKind, ExtraRow, KEY_MARK_LEN, Pairs};
@@ -166,6 +165,7 @@ fn job(found: &FoundJob<'_>) -> Value {
     json!({
         "id": String::from_utf8_lossy(&job.id.text()),
         "queue": (!job.queue.is_empty() || job.ctime.0 > 0).then(|| bytes(&job.queue)),
+        "ended_in": job.extras.get(ENDED).and(queue_of(found)).map(bytes),
         "state": state(found).0,
         "at": found.at.millis().0,
         "created": job.ctime.millis().0,
@@ -188,46 +188,59 @@ fn extra(row: &ExtraRow, value: &[u8]) -> Value {
         }
         ExtraKind::Text => bytes(start_of(value)),
         ExtraKind::Marked => bytes(value.get(KEY_MARK_LEN..).unwrap_or_default()),
-        ExtraKind::Integer => value.try_into().map_or(Value::Null, |value| i64::from_le_bytes(value).into()),
+        ExtraKind::Integer => {
+            value.try_into().map_or(Value::Null, |value| integer(i64::from_le_bytes(value)))
+        }
         ExtraKind::Span | ExtraKind::Instant => {
             value.try_into().map_or(Value::Null, |ms| u64::from_le_bytes(ms).into())
         }
     }
 }
 
-/// The last hours: a list of numbers for each line, the newest last, one for each period.
-pub(super) fn plots(points: &[Point], period: Duration) -> Value {
-    let line = |number: fn(&Point) -> u32| points.iter().map(number).collect::<Vec<_>>();
+/// A number, or its digits if JavaScript would round it.
+fn integer(value: i64) -> Value {
+    if value.unsigned_abs() < 1 << 53 { value.into() } else { value.to_string().into() }
+}
+
+/// One array per series, oldest first. `in` and `out` count the jobs since the previous sample.
+pub(super) fn plots(chart: &Chart) -> Value {
+    let series = |number: fn(&Point) -> u32| chart.points.iter().map(number).collect::<Vec<_>>();
     json!({
-        "period": period.as_millis() as u64,
-        "waiting": line(|point| point.waiting),
-        "working": line(|point| point.working),
-        "failing": line(|point| point.failing),
-        "in": line(|point| point.into),
-        "out": line(|point| point.out),
+        "period": chart.period.as_millis() as u64,
+        "times": chart.times.iter().map(|time| time.0).collect::<Vec<_>>(),
+        "waiting": series(|point| point.waiting),
+        "working": series(|point| point.working),
+        "failing": series(|point| point.failing),
+        "in": series(|point| point.enqueued),
+        "out": series(|point| point.delivered),
     })
 }
 
+pub(super) const PAUSE_USAGE: &str =
+    "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}\n";
+pub(super) const BULK_USAGE: &str =
+    "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …, \"find\": …}\n";
+
 /// The command by which a queue is paused or opened on all nodes.
 pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let wish = object(body, &["queue", "state"])?;
-    let state = wish.get("state")?.as_str()?;
+    let action = object(body, &["queue", "state"])?;
+    let state = action.get("state")?.as_str()?;
     let is_known = ["none", "in", "out", "all"].contains(&state);
-    is_known.then_some(vec![b"PAUSE".to_vec(), name(wish.get("queue")?)?, state.into(), b"BCAST".to_vec()])
+    is_known.then_some(vec![b"PAUSE".to_vec(), name(action.get("queue")?)?, state.into(), b"BCAST".to_vec()])
 }
 
-/// The command that does something to all jobs that are looked for.
-pub(super) fn order(body: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let wish = object(body, &["order", "queue", "state", "find"])?;
-    let command = match wish.get("order")?.as_str()? {
+/// The command that enqueues or cancels every matching job.
+pub(super) fn bulk_operation(body: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let action = object(body, &["order", "queue", "state", "find"])?;
+    let command = match action.get("order")?.as_str()? {
         "queue" => "ENQUEUE",
         "end" => "CANCEL",
         _ => return None,
     };
-    let queue = wish.get("queue").filter(|queue| !queue.is_null()).map_or(Some(b"*".to_vec()), name)?;
+    let queue = action.get("queue").filter(|queue| !queue.is_null()).map_or(Some(b"*".to_vec()), name)?;
     let mut words = vec![command.into(), b"IN".to_vec(), queue, b"STATE".to_vec()];
-    words.push(wish.get("state")?.as_str()?.into());
-    let text = wish.get("find").filter(|text| !text.is_null()).map_or(Some(""), Value::as_str)?;
+    words.push(action.get("state")?.as_str()?.into());
+    let text = action.get("find").filter(|text| !text.is_null()).map_or(Some(""), Value::as_str)?;
     if !text.is_empty() {
         words.extend([b"FIND".to_vec(), text.into()]);
     }
@@ -280,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn wishes_become_commands_and_nothing_else_does() {
+    fn actions_become_commands_and_nothing_else_does() {
         assert_eq!(
             line(pause(br#"{"queue": "a<b", "state": "out"}"#)).as_deref(),
             Some("PAUSE a<b out BCAST")
@@ -297,10 +310,10 @@ mod tests {
             assert_eq!(pause(body.as_bytes()), None, "{body}");
         }
         let all = br#"{"order": "queue", "queue": null, "state": "dead", "find": ""}"#;
-        assert_eq!(line(order(all)).as_deref(), Some("ENQUEUE IN * STATE dead"));
+        assert_eq!(line(bulk_operation(all)).as_deref(), Some("ENQUEUE IN * STATE dead"));
         let some = br#"{"order": "end", "queue": "q", "state": "waiting", "find": "x y"}"#;
-        assert_eq!(line(order(some)).as_deref(), Some("CANCEL IN q STATE waiting FIND x y"));
-        assert_eq!(order(br#"{"order": "flushall", "state": "dead"}"#), None);
+        assert_eq!(line(bulk_operation(some)).as_deref(), Some("CANCEL IN q STATE waiting FIND x y"));
+        assert_eq!(bulk_operation(br#"{"order": "flushall", "state": "dead"}"#), None);
     }
 
     #[test]

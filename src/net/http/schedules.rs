@@ -1,26 +1,28 @@
-//! Schedules on the web page: when they run next, what came of the last run, and the buttons beside them.
+//! Schedules in the dashboard: their next and last runs, and their actions.
 
 use serde_json::{Value, json};
 
 use super::caller::Caller;
-use super::request::Request;
 use super::response::Response;
-use super::{Shared, access, commands, json as shown};
+use super::{App, json as shown};
 use crate::engine::{JobDetails, ScheduleDetails};
 use crate::types::extras::{ENDED, RESULT};
 
+pub(super) const USAGE: &str = "the body is {\"name\": …, \"action\": \"run\", \"pause\" or \"resume\"}\n";
+
 /// All schedules, with what this node knows of their last jobs.
-pub(super) fn list(shared: &Shared) -> Result<Response, Response> {
-    let schedules = shared.ask_loaded(|server| {
+pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> {
+    caller.check_queue(None)?;
+    let schedules = app.event_loop.call_loaded(|server| {
         let schedules = server.engine.schedules().into_iter();
         let with_job = schedules.map(|schedule| {
             let job = schedule.last_job.and_then(|id| server.engine.job(&id));
             (schedule, job)
         });
         with_job.collect::<Vec<_>>()
-    })?;
-    let rows: Vec<Value> = schedules.iter().map(|(schedule, job)| row(schedule, job.as_ref())).collect();
-    Ok(Response::json(&json!({ "schedules": rows })))
+    });
+    let rows: Value = schedules.await?.iter().map(|(schedule, job)| row(schedule, job.as_ref())).collect();
+    Ok(json!({ "schedules": rows }))
 }
 
 fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
@@ -45,24 +47,9 @@ fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
     })
 }
 
-/// CRON RUN, PAUSE or RESUME.
-pub(super) fn act(request: &Request, caller: &Caller, shared: &Shared) -> Result<Response, Response> {
-    access::check_own_page(request)?;
-    let wish = shown::object(&request.body, &["name", "action"]);
-    let name = wish.as_ref().and_then(|wish| shown::name(wish.get("name")?));
-    let action = wish.as_ref().and_then(|wish| wish.get("action")?.as_str());
-    let (Some(name), Some(action @ ("run" | "pause" | "resume"))) = (name, action) else {
-        let text = "the body is {\"name\": …, \"action\": \"run\", \"pause\" or \"resume\"}\n";
-        return Err(Response::text(400, text));
-    };
-    tracing::info!(
-        schedule = %String::from_utf8_lossy(&name), action, peer = %caller.peer,
-        "a schedule was told something on the web page"
-    );
-    commands::run_for_page(
-        &[b"CRON".to_vec(), action.to_uppercase().into_bytes(), name.to_vec()],
-        caller,
-        shared,
-    )?;
-    Ok(Response::json(&json!({})))
+/// The CRON RUN, PAUSE or RESUME that a request's body asks for.
+pub(super) fn action(body: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let body = shown::object(body, &["name", "action"])?;
+    let action = body.get("action")?.as_str().filter(|action| ["run", "pause", "resume"].contains(action))?;
+    Some(vec![b"CRON".to_vec(), action.to_uppercase().into_bytes(), shown::name(body.get("name")?)?])
 }

@@ -1,7 +1,9 @@
 // Jobs of all nodes: lists of those in one state, and one job with all that is known of it.
 
+import { prettyPrint } from './json.js';
 import { orderButtons, pauseButtons } from './orders.js';
 import { cards, pauseWords } from './queues.js';
+import * as selection from './selection.js';
 import { ask, clock, coded, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
 
 const SHOWN = 50;
@@ -35,32 +37,61 @@ function when(job, now) {
   const past = Math.max(0, now - job.at);
   switch (job.state) {
     case 'delayed': return `in ${span(left)}`;
-    case 'retrying': return `again in ${span(left)}`;
-    case 'working': return job.retry === 0 ? `for ${span(past)} at most` : left > 0 ? `${span(left)} left` : 'time is over';
-    case 'done': return `${extra(job, 'ended') ?? 'over'} ${span(past)} ago`;
+    case 'retrying': return `retry in ${span(left)}`;
+    case 'working': return job.retry === 0 ? `for ${span(past)} at most` : left > 0 ? `${span(left)} left` : 'lease expired';
+    case 'done': return `${extra(job, 'ended') ?? 'ended'} ${span(past)} ago`;
     default: return `${span(past)} ago`;
   }
 }
 
-export function draw({ now, matches, jobs }, queue, nodes, lines) {
+let listed = { matches: 0, jobs: [], mayUseAllQueues: false };
+
+/** The search that finds one job. It names the queue, because a tenant may not search all of them. */
+const searchFor = (job, state) => ({ queue: state === 'dead' ? letterOf(job).from : job.queue, find: job.id });
+
+/** The buttons for the selected jobs, or else for all that match. */
+function drawActions() {
+  const { matches, jobs, mayUseAllQueues } = listed;
+  const { state, find } = view;
+  const ids = selection.ids();
+  const key = JSON.stringify([view.queue, state, find, ids]);
+  // A changing count must not replace a button that is about to be pressed.
+  if (el('orders').dataset.key === key && el('orders').matches(':hover, :focus-within')) return;
+  el('orders').dataset.key = key;
+  el('bulk').hidden = state === 'done' || jobs.length === 0;
+  const queue = view.queue === null ? null : decoded(view.queue);
+  let buttons = [];
+  if (ids.length > 0) {
+    const searches = jobs.filter((job) => ids.includes(job.id)).map((job) => searchFor(job, state));
+    buttons = orderButtons(state, searches, `${count(ids.length)} selected`, counted(ids.length, 'selected job'), () => { selection.clear(); lookAgain(); });
+  } else if (queue === null ? mayUseAllQueues : !shown(queue).endsWith('*')) { // a command could read such a name as a pattern
+    const subject = `${counted(matches, `${state} job`)} of ${queue === null ? 'all queues' : shown(queue)}${find === '' ? '' : ` matching “${find}”`}`;
+    buttons = orderButtons(state, [{ queue, find }], `all ${count(matches)}`, subject, lookAgain);
+  }
+  el('orders').replaceChildren(...buttons);
+}
+
+const NO_JOBS = {
+  done: 'No completed jobs are recorded. KEEP retains the outcome of a job.',
+  doneInQueue: 'No completed job is recorded with this queue. Records that name no queue are listed under Done of all queues.',
+};
+
+export function draw({ now, matches, jobs }, queue, nodes, lines, mayUseAllQueues) {
   const [, heading] = STATES.find(([state]) => state === view.state);
-  const name = view.queue === null ? null : shown(decoded(view.queue));
-  el('jobs-title').textContent = name ?? `${heading} jobs`;
+  el('jobs-title').textContent = view.queue === null ? `${heading} jobs` : shown(decoded(view.queue));
   drawQueue(queue, nodes, lines, now);
-  const where = name === null ? '' : `of ${name} `;
-  const which = { waiting: 'that wait', working: 'that workers have', retrying: 'that wait for their next try', delayed: 'that wait for their time', dead: 'that were given up' }[view.state];
-  const texts = view.find === '' ? '' : ` and contain “${view.find}”`;
-  const wish = { queue: view.queue === null ? null : decoded(view.queue), state: view.state, find: view.find };
-  // While somebody is about to press one, they stay as they are.
-  if (!el('orders').matches(':hover, :focus-within')) el('orders').replaceChildren(...orderButtons(matches, `${where}${which}${texts}`, wish, lookAgain));
-  const focused = document.activeElement?.closest?.('#jobs a')?.getAttribute('href');
+  const focused = document.activeElement?.closest?.('#jobs .job');
+  const focusedTag = document.activeElement?.tagName;
   const rows = jobs.map((job) => row(job, now));
   if (rows.length === 0) {
-    const none = { waiting: 'No job waits for a worker', working: 'No worker has a job', retrying: 'No job waits for its next try', delayed: 'No job waits for its time', dead: 'No job was given up', done: 'No job that is over is remembered; KEEP has the nodes remember how jobs ended' }[view.state];
-    rows.push(make('p', { class: 'empty soft' }, `${none}${view.find === '' ? '' : ` with “${view.find}”`}.`));
+    const none = view.state === 'done' ? NO_JOBS[view.queue === null ? 'done' : 'doneInQueue'] : `No ${view.state} jobs.`;
+    rows.push(make('p', { class: 'empty soft' }, view.find === '' ? none : `No ${view.state} jobs match “${view.find}”.`));
   }
   el('jobs').replaceChildren(...rows);
-  if (focused) document.querySelector(`#jobs a[href="${CSS.escape(focused)}"]`)?.focus();
+  if (focused) rows.find((row) => row.dataset.id === focused.dataset.id)?.querySelector(focusedTag)?.focus({ preventScroll: true });
+  listed = { matches, jobs, mayUseAllQueues };
+  selection.setListed(jobs.map((job) => job.id));
+  drawActions();
   const all = view.find === '' ? '' : ` with “${view.find}”`;
   el('jobs-shown').textContent = matches > jobs.length ? `${count(jobs.length)} of ${counted(matches, 'job')}${all}` : `${counted(matches, 'job')}${all}`;
   el('jobs-more').hidden = jobs.length >= matches || view.limit >= MOST;
@@ -69,8 +100,9 @@ export function draw({ now, matches, jobs }, queue, nodes, lines) {
 function row(job, now) {
   const tries = job.nacks + job.additional_deliveries;
   const about = [];
-  if (view.queue === null && job.queue !== null) about.push(make('span', { class: 'queue' }, shown(letterOf(job)?.from ?? job.queue)));
-  if (tries > 0) about.push(make('span', {}, `tried ${tries === 1 ? 'once' : `${count(tries)} times`}`));
+  const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
+  if (view.queue === null && queue !== null) about.push(make('span', { class: 'queue' }, shown(queue)));
+  if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
   const error = extra(job, 'last-error') ?? letterOf(job)?.reason;
   if (error !== undefined) about.push(make('span', { class: 'bad' }, shown(error).split('\n').at(-1).slice(0, 200)));
   if (extra(job, 'key') !== undefined) about.push(make('span', { class: 'soft' }, `key ${shown(extra(job, 'key'))}`));
@@ -78,8 +110,9 @@ function row(job, now) {
   const attributes = (extra(job, 'attributes') ?? []).filter(([name]) => name !== 'traceparent' && name !== 'tracestate');
   for (const [name, value] of attributes) about.push(make('span', { class: 'soft' }, `${shown(name)}=${shown(value)}`));
   const body = job.state === 'done' ? job.id : shown(job.body).slice(0, 200) || '(empty body)';
-  return make('a', { class: 'row', href: `#job=${job.id}` },
+  const link = make('a', { class: 'row', href: `#job=${job.id}` },
     make('span', { class: 'mono' }, body), make('span', { class: 'when' }, when(job, now)), make('span', { class: 'about' }, ...about));
+  return make('div', { class: 'job', 'data-id': job.id }, ...(view.state === 'done' ? [] : [selection.checkbox(job.id)]), link);
 }
 
 /** The story of a dead letter: where it comes from, why, and since when. */
@@ -89,18 +122,21 @@ function letterOf(job) {
 }
 
 function drawQueue(queue, nodes, lines, now) {
+  el('jobs-range').hidden = queue === null;
   if (queue === null) return el('queue-facts').replaceChildren();
-  const drawings = lines === null || lines.waiting.length < 2 ? [] : [make('div', { class: 'cards' }, ...cards(now, queue, lines, shown(queue.name)))];
+  const scrolled = el('queue-facts').querySelector('.cards')?.scrollLeft ?? 0;
+  const drawings = lines === null ? [] : [make('div', { class: 'cards' }, ...cards(now, queue, lines, shown(queue.name)))];
   const facts = [];
-  if (queue.age !== null) facts.push(`the oldest job waits since ${span(queue.age)}`);
-  facts.push(`${counted(queue.workers, 'worker')} idle`, `${count(queue.ended.acknowledged)} done`);
-  for (const [reason, text] of [['expired', 'expired'], ['dead', 'given up'], ['deleted', 'deleted'], ['evicted', 'evicted']]) {
+  if (queue.age !== null) facts.push(`oldest job ${span(queue.age)}`);
+  facts.push(counted(queue.workers, 'idle worker'), `${count(queue.ended.acknowledged)} acknowledged`);
+  for (const [reason, text] of [['distributed', 'published'], ['expired', 'expired'], ['dead', 'dead-lettered'], ['deleted', 'deleted'], ['evicted', 'evicted']]) {
     if (queue.ended[reason] > 0) facts.push(`${count(queue.ended[reason])} ${text}`);
   }
   const pause = pauseWords(queue, nodes);
   el('queue-facts').replaceChildren(
     make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), facts.join(' · ')),
     pauseButtons(queue, lookAgain), ...drawings);
+  for (const drawing of drawings) drawing.scrollLeft = scrolled;
 }
 
 // ---- One job ---------------------------------------------------------------------------------------------------------
@@ -109,10 +145,10 @@ export async function open(codedId) {
   el('detail-title').textContent = 'Job';
   try {
     const { now, job, nodes } = await ask(`api/job?id=${codedId}`);
-    el('detail-title').textContent = `Job in ${job.queue === null ? 'a queue that is not known any more' : shown(job.queue)}`;
+    el('detail-title').textContent = (job.queue ?? job.ended_in) === null ? 'Completed job' : `Job in ${shown(job.queue ?? job.ended_in)}`;
     const state = letterOf(job) === undefined ? job.state : 'dead';
     const again = () => { el('detail').close(); lookAgain(); };
-    el('detail-body').replaceChildren(...orderButtons(1, null, { queue: null, state, find: job.id }, again), ...drawOne(job, nodes, now));
+    el('detail-body').replaceChildren(...orderButtons(state, [searchFor(job, state)], 'job', 'this job', again), ...drawOne(job, nodes, now));
   } catch (error) {
     el('detail-body').replaceChildren(fault(error));
   }
@@ -122,43 +158,38 @@ export async function open(codedId) {
 function drawOne(job, nodes, now) {
   const pairs = [
     ['State', `${job.state}, ${when(job, now)}`],
-    ['Copies', nodes.map(([node, state]) => `${node.slice(0, 8)} ${state}`).join(', ')],
+    ['Replicas', nodes.map(([node, state]) => `${node.slice(0, 8)} ${state}`).join(', ')],
   ];
   if (job.queue !== null) {
     pairs.push(
       ['Created', `${clock(job.created)}, ${span(Math.max(0, now - job.created))} ago`],
-      ['Deliveries again', `${job.nacks} after NACK, ${job.additional_deliveries} others`],
+      ['Redeliveries', `${job.nacks} after NACK, ${job.additional_deliveries} for other reasons`],
       ['Retry', job.retry === 0 ? 'never: at most once' : span(job.retry)],
-      ['Forgotten in', span(Math.max(0, job.expires - now))],
+      ['Expires in', span(Math.max(0, job.expires - now))],
     );
   }
   if (job.delay > 0) pairs.push(['Delay', span(job.delay)]);
   for (const [name, value] of job.extras) {
     if (name === 'last-error' || name === 'result') continue;
-    const text = Array.isArray(value) ? value.map(([name, value]) => `${shown(name)} = ${shown(value)}`).join(', ') : typeof value === 'number' ? (name === 'ended-at' ? clock(value) : span(value)) : shown(value);
+    const text = Array.isArray(value) ? value.map(([name, value]) => `${shown(name)} = ${shown(value)}`).join(', ') : typeof value === 'number' ? (name === 'ended-at' ? clock(value) : name === 'priority' ? String(value) : span(value)) : shown(value);
     pairs.push([name[0].toUpperCase() + name.slice(1).replace('-', ' '), text]);
   }
   const list = make('dl', { class: 'facts' });
   for (const [name, value] of pairs) list.append(make('dt', {}, name), make('dd', {}, value));
   const parts = [make('p', { class: 'mono id' }, job.id), list];
-  for (const [name, title] of [['last-error', 'What the last worker said'], ['result', 'Result']]) {
+  for (const [name, title] of [['last-error', 'Last error'], ['result', 'Result']]) {
     if (extra(job, name) !== undefined) parts.push(make('h3', {}, title), make('pre', { tabindex: '0' }, shownBody(extra(job, name))));
   }
   if (job.queue !== null) {
     const told = length(job.body);
-    const note = told < job.size ? `, the first ${size(told)}` : typeof job.body === 'string' ? '' : ', not text';
+    const note = told < job.size ? `, the first ${size(told)}` : typeof job.body === 'string' ? '' : ', binary';
     parts.push(make('h3', {}, `Body, ${size(job.size)}${note}`), make('pre', { tabindex: '0' }, shownBody(job.body)));
   }
   return parts;
 }
 
 function shownBody(body) {
-  if (typeof body !== 'string') return shown(body);
-  try {
-    const value = JSON.parse(body);
-    if (typeof value === 'object' && value !== null) return JSON.stringify(value, null, 2);
-  } catch { /* not JSON: shown as it is */ }
-  return body;
+  return typeof body === 'string' ? prettyPrint(body) : shown(body);
 }
 
 /** Where a list with this state and text has its address. */
@@ -175,6 +206,7 @@ let lookAgain = async () => {};
 /** Sees to the controls; `look` asks the server anew. */
 export function begin(look) {
   lookAgain = look;
+  selection.begin(drawActions);
   el('jobs-find').addEventListener('input', () => {
     Object.assign(view, { find: el('jobs-find').value, limit: SHOWN });
     // The address says what is shown, for a colleague or for later.
@@ -187,8 +219,15 @@ export function begin(look) {
 
 /** Shows what an address says. */
 export function show({ queue = null, state = 'waiting', find = '' }) {
+  const before = address(view.state, view.find);
   const known = STATES.some(([word]) => word === state) ? state : 'waiting';
   const text = shown(decoded(find));
   Object.assign(view, { queue, state: known, find: find === '' ? '' : text, limit: SHOWN });
   el('jobs-find').value = view.find;
+  if (address(view.state, view.find) === before) return;
+  // Until the new list arrives, the old one must not be acted on.
+  selection.clear();
+  el('bulk').hidden = true;
+  el('jobs').replaceChildren();
+  delete el('orders').dataset.key;
 }

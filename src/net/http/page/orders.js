@@ -1,32 +1,23 @@
 // What an operator can do to jobs and queues: each deed is asked about before it is done, in words that say what will happen.
 
-import { ask, count, counted, el, fault, make, shown } from './words.js';
+import { ask, counted, el, fault, make, shown } from './words.js';
 
-/** For each state what can be done: order, button, and what becomes of many jobs, or of one. */
+/** For each state its actions: operation, button, and consequence. */
 const DEEDS = {
-  waiting: [['end', 'Delete', 'will be over, and no worker gets them', 'will be over, and no worker gets it']],
+  waiting: [['end', 'Delete', 'This cannot be undone.']],
   working: [
-    ['queue', 'Queue again', 'will be queued again though workers have them: they may be done twice', 'will be queued again though a worker has it: it may be done twice'],
-    ['end', 'Cancel', 'will be over; their workers learn of it when they ask for more time', 'will be over; its worker learns of it when it asks for more time'],
+    ['queue', 'Requeue', 'A job that a worker is still running may run twice.'],
+    ['end', 'Cancel', 'Workers notice this when they extend their lease.'],
   ],
-  retrying: [
-    ['queue', 'Retry now', 'will go back to their queues at once, without waiting for their next try', 'will go back to its queue at once, without waiting for its next try'],
-    ['end', 'Delete', 'will be over, and nobody tries them again', 'will be over, and nobody tries it again'],
-  ],
-  delayed: [
-    ['queue', 'Run now', 'will go to their queues at once, without waiting for their time', 'will go to its queue at once, without waiting for its time'],
-    ['end', 'Delete', 'will be over, and no worker gets them', 'will be over, and no worker gets it'],
-  ],
-  dead: [
-    ['queue', 'Send back', 'will go back to the queues that they come from, and are tried anew', 'will go back to the queue that it comes from, and is tried anew'],
-    ['end', 'Delete', 'will be gone for good', 'will be gone for good'],
-  ],
+  retrying: [['queue', 'Retry', 'This skips the remaining backoff.'], ['end', 'Delete', 'This cannot be undone.']],
+  delayed: [['queue', 'Run', 'This skips the remaining delay.'], ['end', 'Delete', 'This cannot be undone.']],
+  dead: [['queue', 'Redrive', 'Dead letters return to their original queue.'], ['end', 'Delete', 'This cannot be undone.']],
 };
 
 /** Does it if the person says yes. `act` returns what to tell then. */
 export function question(text, verb, act) {
   const yes = make('button', { type: 'button', class: 'yes' }, verb);
-  const no = make('button', { type: 'button', autofocus: '' }, 'No, leave it');
+  const no = make('button', { type: 'button', autofocus: '' }, 'Back');
   const buttons = make('div', { class: 'actions' }, no, yes);
   no.addEventListener('click', () => el('question').close());
   yes.addEventListener('click', async () => {
@@ -51,40 +42,50 @@ function tell(text) {
   forgetting = setTimeout(() => { el('told').textContent = ''; }, 15000);
 }
 
+/** Sets the double-submit cookie, which proves the origin behind a proxy that rewrites the Host header. */
+function csrfToken() {
+  const known = document.cookie.match(/(?:^|; )disque-csrf=([0-9a-f]{32})/)?.[1];
+  const token = known ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
+  document.cookie = `disque-csrf=${token}; SameSite=Strict`;
+  return token;
+}
+
 /** Has the server do something. */
 export async function post(path, wish) {
-  const headers = { 'Content-Type': 'application/json', 'X-Disque-Action': 'yes' };
+  const headers = { 'Content-Type': 'application/json', 'X-Disque-Action': csrfToken() };
   return ask(path, { method: 'POST', headers, signal: AbortSignal.timeout(90000), body: JSON.stringify(wish) });
 }
 
-/** Buttons for the jobs that `wish` finds: queue, state, and what they contain. `which` names them; without it, there is one. */
-export function orderButtons(number, which, wish, after) {
-  const buttons = (DEEDS[wish.state] ?? []).map(([order, verb, many, one]) => {
-    const label = which === null ? verb : `${verb}: all ${count(number)}`;
-    const text = which === null ? `This job ${one}.` : `${counted(number, 'job')} ${which} ${number === 1 ? one : many}.`;
-    const button = make('button', { type: 'button', 'data-order': order }, label);
-    button.addEventListener('click', () => question(text, which === null ? verb : `${verb}: ${counted(number, 'job')}`, async () => {
-      const { jobs } = await post('api/order', { ...wish, order });
+/** Buttons that apply to the jobs of all `searches`, each a queue and a text. `suffix` ends their labels, `subject` names the jobs. */
+export function orderButtons(state, searches, suffix, subject, after) {
+  const buttons = (DEEDS[state] ?? []).map(([order, verb, consequence]) => {
+    const button = make('button', { type: 'button', 'data-order': order }, `${verb} ${suffix}`);
+    button.addEventListener('click', () => question(`${verb} ${subject}? ${consequence}`, `${verb} ${suffix}`, async () => {
+      let done = 0;
+      try {
+        for (const search of searches) done += (await post('api/order', { ...search, state, order })).jobs;
+      } catch (error) {
+        throw done === 0 ? error : new Error(`${error.message} (after ${counted(done, 'job')})`);
+      }
       after();
-      return `${verb}: ${counted(jobs, 'job')}.`;
+      return `${verb}: ${counted(done, 'job')}.`;
     }));
     return button;
   });
-  if (number === 0 || buttons.length === 0) return [];
-  return [make('div', { class: 'actions', role: 'group', 'aria-label': 'What to do' }, ...buttons)];
+  return buttons.length === 0 ? [] : [make('div', { class: 'actions', role: 'group', 'aria-label': 'Actions' }, ...buttons)];
 }
 
 const PAUSES = [
-  ['none', 'Open', (name) => `The queue ${name} takes jobs again, and hands them out, on all nodes.`],
-  ['in', 'Take no jobs', (name) => `Nobody can add jobs to ${name} any more, on any node, until it is opened again. Workers still get those that wait.`],
-  ['out', 'Hand out none', (name) => `Workers get no more jobs of ${name}, from any node, until it is opened again. New ones are still taken.`],
-  ['all', 'Pause both', (name) => `The queue ${name} takes no jobs and hands out none, on all nodes, until it is opened again.`],
+  ['none', 'Resume', (name) => `Resume ${name} on all nodes?`],
+  ['in', 'Pause input', (name) => `Pause the input of ${name} on all nodes? New jobs are refused. Workers still receive waiting jobs.`],
+  ['out', 'Pause delivery', (name) => `Pause the delivery of ${name} on all nodes? Workers receive no jobs. New jobs are still accepted.`],
+  ['all', 'Pause both', (name) => `Pause ${name} on all nodes? New jobs are refused, and workers receive none.`],
 ];
 
 export function pauseButtons(queue, after) {
   const now = queue.paused_in > 0 ? (queue.paused_out > 0 ? 'all' : 'in') : queue.paused_out > 0 ? 'out' : 'none';
   const buttons = PAUSES.map(([state, verb, text]) => {
-    const button = make('button', { type: 'button', 'aria-pressed': String(state === now), 'data-state': state }, verb);
+    const button = make('button', { type: 'button', 'aria-pressed': String(state === now), 'data-state': state }, state === 'none' && now === 'none' ? 'Active' : verb);
     button.addEventListener('click', () => question(text(shown(queue.name)), verb, async () => {
       await post('api/pause', { queue: queue.name, state });
       after();

@@ -1,6 +1,7 @@
 // The queues of the cluster: the table, and numbers of all together.
 
 import { coded, count, el, make, rate, shown, span } from './words.js';
+import { chart, perSecond, range } from './charts.js';
 import { plot, remember, speed } from './plots.js';
 
 const SHOWN = 100;
@@ -12,20 +13,20 @@ const key = (name) => (typeof name === 'string' ? 's' + name : 'b' + name.base64
 /** The columns: heading, how to sort by it, what it means, and what stands there. Phones show what is not zero. */
 const COLUMNS = [
   ['Queue', 'name', '', (queue) => shown(queue.name)],
-  ['Waiting', 'waiting', 'Jobs that wait for a worker', (queue) => count(queue.waiting)],
-  ['Last hours', '', '', (queue) => plot([queue.line], 'Waiting jobs in the last hours')],
-  ['Working', 'working', 'Workers have them, and have not acknowledged them', (queue) => count(queue.working)],
-  ['Retrying', 'retrying', 'They failed, and wait for their next try', (queue) => count(queue.retrying)],
-  ['Delayed', 'delayed', 'They wait for the time that their producer has set', (queue) => count(queue.delayed)],
-  ['Dead', 'dead', 'They were given up', (queue) => count(queue.dead)],
-  ['In / s', 'in', 'Jobs that came into the queue, each time', (queue, points) => rate(speed(points, 'in'))],
-  ['Out / s', 'out', 'Jobs that workers got', (queue, points) => rate(speed(points, 'out'))],
-  ['Oldest', 'age', 'How long the first job that waits has existed', (queue) => (queue.age === null ? '–' : span(queue.age))],
-  ['Idle workers', 'workers', 'They wait for a job', (queue) => count(queue.workers)],
+  ['Waiting', 'waiting', 'Jobs waiting for a worker', (queue) => count(queue.waiting)],
+  ['Trend', '', '', (queue) => plot([queue.line], 'Waiting jobs in the selected time range')],
+  ['Working', 'working', 'Jobs delivered and not yet acknowledged', (queue) => count(queue.working)],
+  ['Retrying', 'retrying', 'Failed jobs in backoff', (queue) => count(queue.retrying)],
+  ['Delayed', 'delayed', 'Jobs scheduled for later', (queue) => count(queue.delayed)],
+  ['Dead', 'dead', 'Dead letters', (queue) => count(queue.dead)],
+  ['In / s', 'in', 'Jobs enqueued, including retries; for a topic, jobs published', (queue, points) => rate(speed(points, 'in'))],
+  ['Out / s', 'out', 'Jobs delivered to workers', (queue, points) => rate(speed(points, 'out'))],
+  ['Oldest', 'age', 'Age of the oldest waiting job', (queue) => (queue.age === null ? '–' : span(queue.age))],
+  ['Idle workers', 'workers', 'Workers blocked in GETJOB', (queue) => count(queue.workers)],
 ];
 const LINKS = { waiting: '', working: 'working', retrying: 'retrying', delayed: 'delayed', dead: 'dead' };
 
-export const path = () => `api/queues?sort=${view.sort}&limit=${view.limit}&find=${encodeURIComponent(view.find)}`;
+export const path = () => `api/queues?sort=${view.sort}&limit=${view.limit}&range=${range}&find=${encodeURIComponent(view.find)}`;
 
 export const addressOf = (name, state = '') => `#queue=${coded(name)}` + (state === '' ? '' : `&state=${state}`);
 
@@ -53,7 +54,7 @@ export function draw({ now, queues, total, found, totals, nodes }, lines) {
 }
 
 function row(queue, now, nodes) {
-  const points = remember(key(queue.name), { at: now, in: queue.in, out: queue.out });
+  const points = remember(key(queue.name), { at: now, in: queue.in + queue.ended.distributed, out: queue.out });
   const cells = COLUMNS.map(([heading, sort, , text], at) => {
     const content = text(queue, points);
     if (at === 0) {
@@ -64,7 +65,7 @@ function row(queue, now, nodes) {
       return cell;
     }
     const zero = content === '0' || content === '–';
-    const kind = `${heading === 'Last hours' ? 'plot' : 'number'}${zero ? ' zero' : sort === 'dead' ? ' bad' : ''}`;
+    const kind = `${heading === 'Trend' ? 'plot' : 'number'}${zero ? ' zero' : sort === 'dead' ? ' bad' : ''}`;
     const linked = sort in LINKS && !zero ? make('a', { href: addressOf(queue.name, LINKS[sort]) }, content) : content;
     return make('td', { class: kind, 'data-label': heading }, linked);
   });
@@ -76,35 +77,33 @@ export function pauseWords(queue, nodes) {
   const part = (paused) => (paused < nodes ? ` on ${paused} of ${nodes} nodes` : '');
   const { paused_in: input, paused_out: output } = queue;
   if (input > 0 && output > 0) return 'paused' + part(Math.min(input, output));
-  if (input > 0) return 'takes no jobs' + part(input);
-  return output > 0 ? 'hands out none' + part(output) : '';
+  if (input > 0) return 'paused (input)' + part(input);
+  return output > 0 ? 'paused (delivery)' + part(output) : '';
 }
 
 /** What else keeps waiting jobs from workers. */
 function holdupWords(queue) {
   const groups = `${count(queue.groups)} ${queue.groups === 1 ? 'group' : 'groups'}`;
-  const behind = queue.behind_groups > 0 ? `, ${count(queue.behind_groups)} behind earlier jobs` : '';
-  return [queue.groups > 0 && groups + behind, queue.over_limits > 0 && 'at its limit'].filter(Boolean);
+  const behind = queue.behind_groups > 0 ? `, ${count(queue.behind_groups)} blocked by earlier jobs` : '';
+  return [queue.groups > 0 && groups + behind, queue.over_limits > 0 && 'throttled', queue.ended.distributed > 0 && 'topic'].filter(Boolean);
 }
 
-/** How far back the lines reach. */
-export const reach = (lines) => `last ${span(lines.period * lines.waiting.length)}`;
-
-/** Cards with the lines of one queue, or of all. */
+/** The charts of one queue, or of all. */
 export function cards(now, queue, lines, key = '') {
-  const points = remember(key, { at: now, in: queue.in, out: queue.out });
-  const back = reach(lines);
-  const perSecond = (counts) => counts.map((number) => (number * 1000) / lines.period);
-  const card = (title, value, drawing) => make('dl', { class: 'card' }, make('dt', {}, title, ' ', make('span', { class: 'back' }, back)), make('dd', {}, value), drawing);
+  const points = remember(key, { at: now, in: queue.in + (key === '' ? 0 : queue.ended.distributed), out: queue.out });
+  const traffic = (label) => ({ label, current: rate(speed(points, label)), values: perSecond(lines[label], lines.times) });
+  const jobs = (label, number) => ({ label, current: count(number), values: lines[label] });
   return [
-    card('Waiting', count(queue.waiting), plot([lines.waiting], `Waiting jobs, ${back}`)),
-    card('In and out / s', `${rate(speed(points, 'in'))} · ${rate(speed(points, 'out'))}`, plot([perSecond(lines.in), perSecond(lines.out)], `Jobs into queues and to workers per second, ${back}`)),
-    card('Failing', count(queue.retrying + queue.dead), plot([lines.failing], `Jobs that failed and wait for their next try, and dead ones, ${back}`)),
+    chart('Jobs', now, lines.times, [jobs('waiting', queue.waiting), jobs('working', queue.working)]),
+    chart('Throughput, jobs / s', now, lines.times, [traffic('in'), traffic('out')]),
+    chart('Retrying and dead', now, lines.times, [jobs('failing', queue.retrying + queue.dead)]),
   ];
 }
 
 function drawNumbers(now, totals, lines) {
+  const { scrollLeft } = el('numbers');
   el('numbers').replaceChildren(...cards(now, totals, lines));
+  el('numbers').scrollLeft = scrollLeft;
 }
 
 /** Sees to the controls; `look` asks the server anew. */

@@ -7,9 +7,9 @@ import { coded, el, make, shown, span } from './words.js';
 export const path = 'api/schedules';
 
 const DEEDS = {
-  run: ['Run now', (name) => `A job of the schedule ${name} is added now, besides those at its times.`],
-  pause: ['Pause', (name) => `The schedule ${name} adds no more jobs until somebody lets it go on.`],
-  resume: ['Go on', (name) => `The schedule ${name} adds jobs at its times again.`],
+  run: ['Run now', (name) => `Run the schedule ${name} now? Its regular runs stay as they are.`],
+  pause: ['Pause', (name) => `Pause the schedule ${name}? It adds no jobs until it is resumed.`],
+  resume: ['Resume', (name) => `Resume the schedule ${name}?`],
 };
 
 export function draw({ schedules }, now, after) {
@@ -17,7 +17,7 @@ export function draw({ schedules }, now, after) {
   const rows = schedules.map((schedule) => row(schedule, now, after));
   if (rows.length === 0) {
     const example = make('code', {}, 'disque CRON SET nightly "0 3 * * *" QUEUE reports BODY all');
-    rows.push(make('tr', { class: 'empty' }, make('td', { colspan: '6' }, 'There are no schedules. This makes one: ', example)));
+    rows.push(make('tr', { class: 'empty' }, make('td', { colspan: '6' }, 'There are no schedules. This creates one: ', example)));
   }
   el('schedules').tBodies[0].replaceChildren(...rows);
 }
@@ -42,7 +42,7 @@ function row(schedule, now, after) {
   const when = `${shown(schedule.schedule ?? '')}${schedule.tz === null || schedule.tz === undefined ? '' : ` ${shown(schedule.tz)}`}`;
   return make('tr', {},
     make('td', { class: 'name', title: name }, name),
-    cell('at', make('span', { class: 'mono' }, when)),
+    cell('schedule', make('span', { class: 'mono' }, when)),
     cell('queue', schedule.queue === null ? '–' : make('a', { href: addressOf(schedule.queue) }, shown(schedule.queue))),
     cell('next', next, 'number'),
     cell('last', last, 'number'),

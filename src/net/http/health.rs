@@ -1,0 +1,121 @@
+//! Liveness and readiness checks, which need no authentication.
+
+use super::App;
+use super::request::Request;
+use super::response::Response;
+use crate::admin::Loading;
+use crate::engine::{self, MemoryLevel, Refusal, Reply};
+use crate::net::server::Server;
+use crate::types::{Args, Millis};
+
+/// What may keep a node from accepting jobs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Condition {
+    pub(super) loading: Option<Loading>,
+    pub(super) leaving: bool,
+    /// No other node accepts this one as a member.
+    refused: bool,
+    /// What remains of a CLIENT PAUSE.
+    paused: Option<Millis>,
+    /// Why the AOF cannot be written.
+    pub(super) aof_failure: Option<String>,
+    /// ADDJOB answers OOM.
+    out_of_memory: bool,
+}
+
+pub(super) fn is_health_check(request: &Request) -> bool {
+    matches!(request.path(), "/health/live" | "/health/ready")
+}
+
+/// A node is alive while its event loop runs, and ready while it accepts new jobs.
+pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Response> {
+    if request.path() == "/health/live" {
+        app.event_loop.call(|_| ()).await?;
+        return Ok(Response::text(200, "alive\n"));
+    }
+    // Only workers can free the memory, so a load balancer that also serves them must keep a full node.
+    let checks_memory = match request.parameter("exclude").as_deref() {
+        None => true,
+        Some(b"memory") => false,
+        Some(_) => return Err(Response::text(400, "exclude=… can only be memory\n")),
+    };
+    let mut condition = app.event_loop.call(Server::condition).await?;
+    condition.out_of_memory &= checks_memory;
+    let why = why_not_ready(&condition);
+    if why.is_empty() { Ok(Response::text(200, "ready\n")) } else { Err(Response::unavailable(why)) }
+}
+
+impl Server {
+    pub(super) fn condition(&mut self) -> Condition {
+        Condition {
+            loading: self.aof.load.as_ref().map(|load| load.facts()),
+            leaving: self.engine.is_leaving(),
+            refused: self.engine.cluster_info().refused,
+            paused: self.paused_until.map(|until| until.since(self.now)),
+            aof_failure: self.aof.failure().map(str::to_owned),
+            out_of_memory: self.aof.load.is_none() && self.is_out_of_memory(),
+        }
+    }
+
+    /// ENQUEUE without jobs passes the same check as ADDJOB, including the eviction that may make room.
+    fn is_out_of_memory(&mut self) -> bool {
+        self.engine.memory_level() == MemoryLevel::Critical && {
+            let mut no_args = [];
+            let ids = Args::new(&[], &[], &mut no_args).list_from(0);
+            matches!(self.query(engine::Request::Enqueue { ids }), Some(Reply::Refused(Refusal::OutOfMemory)))
+        }
+    }
+}
+
+fn why_not_ready(condition: &Condition) -> String {
+    let mut why = String::new();
+    if let Some(loading) = condition.loading {
+        let (loaded, total) = (loading.loaded_bytes, loading.total_bytes);
+        why.push_str(&format!("loading the append-only file: {loaded} of {total} bytes\n"));
+    }
+    if condition.leaving {
+        why.push_str("leaving the cluster\n");
+    }
+    if condition.refused {
+        why.push_str("no other node accepts this one as a member of the cluster; the log says why\n");
+    }
+    if let Some(left) = condition.paused {
+        let seconds = left.0.div_ceil(1000);
+        why.push_str(&format!("clients are paused for {seconds} more seconds; CLIENT UNPAUSE ends it\n"));
+    }
+    if let Some(reason) = &condition.aof_failure {
+        why.push_str(&format!("the append-only file cannot be written: {reason}\n"));
+    }
+    if condition.out_of_memory {
+        why.push_str("out of memory: more than 95% of maxmemory is in use\n");
+    }
+    why
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::UnixMillis;
+
+    #[test]
+    fn every_reason_is_listed() {
+        assert_eq!(why_not_ready(&Condition::default()), "");
+        let loading = Loading { started: UnixMillis(0), total_bytes: 10, loaded_bytes: 4 };
+        let all = Condition {
+            loading: Some(loading),
+            leaving: true,
+            refused: true,
+            paused: Some(Millis(1500)),
+            aof_failure: Some("disk full".to_owned()),
+            out_of_memory: true,
+        };
+        assert_eq!(
+            why_not_ready(&all),
+            "loading the append-only file: 4 of 10 bytes\nleaving the cluster\n\
+             no other node accepts this one as a member of the cluster; the log says why\n\
+             clients are paused for 2 more seconds; CLIENT UNPAUSE ends it\n\
+             the append-only file cannot be written: disk full\n\
+             out of memory: more than 95% of maxmemory is in use\n"
+        );
+    }
+}

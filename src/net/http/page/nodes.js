@@ -1,0 +1,54 @@
+// The nodes of the cluster with their state and resource use.
+
+import { cell, fill } from './tables.js';
+import { count, make, size, span } from './words.js';
+
+/** @typedef {{ id: string, address: string | null, port: number, myself: boolean, state: keyof typeof STATES, leaving: boolean, linked: boolean, heard: number | null }} Member */
+/** @typedef {{ used: number, max: number }} Memory */
+/** @typedef {{ id: string, version: string, uptime: number, memory: Memory, jobs: number, clients: number, aof: { enabled: boolean, bytes: number, failure: string | null } }} Report */
+
+export const path = 'api/nodes';
+
+const STATES = { good: ['up', 'good'], suspected: ['unreachable', 'warn'], failing: ['down', 'bad'], handshake: ['joining', 'soft'] };
+
+/**
+ * @param {Memory} memory
+ * @returns {(string | Element)[]}
+ */
+function memoryUse({ used, max }) {
+  if (max === 0) return [`${size(used)}, no limit`];
+  const meter = make('meter', { value: used, max, low: max * 0.75, high: max * 0.95, optimum: 0, 'aria-label': 'Share of maxmemory' });
+  return [meter, ` ${size(used)} of ${size(max)}`];
+}
+
+/**
+ * @param {Report['aof']} aof
+ * @returns {string | Element}
+ */
+function aofState({ enabled, bytes, failure }) {
+  if (failure !== null) return make('span', { class: 'bad', title: failure }, 'write error');
+  return enabled ? size(bytes) : 'off';
+}
+
+/**
+ * @param {Member[]} members
+ * @param {Report[]} reports Missing for nodes that are down or run an older release.
+ */
+export function draw(members, reports) {
+  fill('nodes', members.map((member) => {
+    const [state, kind] = STATES[member.state];
+    const report = reports.find(({ id }) => id === member.id);
+    const notes = [member.leaving && 'leaving', member.myself ? 'this node' : !member.linked && 'no link'].filter(Boolean);
+    return make('tr', {},
+      cell('', 'mono name', make('span', { title: member.id }, member.id.slice(0, 8))),
+      cell('', 'mono', member.address ?? `port ${member.port}`),
+      cell('', kind, [state, ...notes].join(', ')),
+      cell('memory', '', ...(report ? memoryUse(report.memory) : ['–'])),
+      cell('jobs', 'number', report ? count(report.jobs) : '–'),
+      cell('clients', 'number', report ? count(report.clients) : '–'),
+      cell('AOF', 'number', report ? aofState(report.aof) : '–'),
+      cell('version', '', report?.version ?? '–'),
+      cell('uptime', 'number', report ? span(report.uptime) : '–'),
+      cell('last seen', 'number', member.myself || member.heard === null ? '–' : `${span(member.heard)} ago`));
+  }));
+}
