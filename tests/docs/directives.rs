@@ -90,7 +90,8 @@ fn pods_are_ready_when_the_server_says_so() {
     let text = pages::read("utils/packaging/kubernetes/disque.yaml");
     let (_, probe) = text.split_once("readinessProbe:\n").expect("there is a probe");
     let probe = probe.lines().next().expect("it says what to ask");
-    assert_eq!(probe.trim(), "httpGet: { path: /health/ready, port: http }");
+    assert_eq!(probe.trim(), r#"httpGet: { path: "/health/ready?exclude=memory", port: http }"#);
+    assert!(text.contains("livenessProbe:\n            httpGet: { path: /health/live, port: http }"));
     let port = listed(&text).into_iter().skip_while(|word| word != "--http-port").nth(1);
     assert!(text.contains(&format!("name: http, containerPort: {}", port.expect("HTTP is served"))));
 }

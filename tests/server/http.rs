@@ -94,6 +94,7 @@ fn metrics_tell_every_family_of_the_table_and_count_jobs() {
         connection.run(&format!("ADDJOB mail {body} 0"));
     }
     connection.run("GETJOB FROM mail");
+    connection.run("QCONF SET mail* dead-queue failed");
     let answer = http.get("/metrics");
     assert_eq!(answer.code, 200);
     assert!(answer.head.contains("Content-Type: text/plain; version=0.0.4; charset=utf-8"));
@@ -108,6 +109,7 @@ fn metrics_tell_every_family_of_the_table_and_count_jobs() {
     has("disque_queue_jobs_in_flight{queue=\"mail\"} 1");
     has("disque_queue_jobs_in_total{queue=\"mail\"} 3");
     has("disque_queue_jobs_out_total{queue=\"mail\"} 1");
+    has("disque_dead_letter_queue{queue=\"failed\"} 1");
     has("disque_command_calls_total{command=\"addjob\"} 3");
     has("disque_cluster_nodes{state=\"good\"} 1");
 }

@@ -46,6 +46,7 @@ mod lifetime;
 mod logs;
 mod notify;
 mod orders;
+mod packaging;
 mod page;
 mod peers;
 mod pressure;

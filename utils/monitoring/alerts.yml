@@ -1,13 +1,14 @@
-# Alerts of Prometheus for disque. In prometheus.yml:
+# Prometheus alerts for disque. In prometheus.yml:
 #
 #   rule_files: [alerts.yml]
 #   scrape_configs:
 #     - job_name: disque
 #       static_configs: [{ targets: ["10.0.0.5:8711", "10.0.0.6:8711"] }]
-#       # With requirepass, but for /health:
+#       # If the server has a password:
 #       # authorization: { credentials_file: /etc/prometheus/disque-password }
 #
-# Thresholds about queues depend on what your queues are for: change them, or name queues in the expressions.
+# Queue thresholds depend on your workload: change them, or select queues in the expressions.
+# Dead-letter queues have no workers, so the backlog alerts skip them.
 groups:
   - name: disque
     rules:
@@ -17,89 +18,106 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped."
-          description: "Is the process running, and its http-port reachable? Other nodes queue the jobs of a dead node again if they hold copies; those with REPLICATE 1 wait until it is back."
+          description: "Check the process and its http-port. Other nodes requeue its replicated jobs; jobs with REPLICATE 1 wait until it is back."
 
       - alert: DisqueAofFailing
         expr: disque_aof_write_failing == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot write its append-only file and refuses new jobs."
-          description: "Look at the disk (full, read-only, broken) and at the log, which has the reason. It goes on by itself as soon as the disk takes data again."
+          summary: "{{ $labels.instance }} cannot write its AOF and refuses new jobs."
+          description: "The log has the reason, usually a full, read-only or failed disk. The node recovers as soon as writes succeed."
 
       - alert: DisqueAofRewriteFailed
         expr: disque_aof_rewrite_failed == 1
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} could not rewrite its append-only file, which grows."
-          description: "A rewrite needs room for a second copy of what is known. BGREWRITEAOF tries again."
+          summary: "{{ $labels.instance }} could not rewrite its AOF, which keeps growing."
+          description: "A rewrite needs disk space for a second copy of the data. BGREWRITEAOF retries it."
 
       - alert: DisqueNodeFailing
         expr: max without (instance) (disque_cluster_nodes{state="failing"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} nodes of the cluster are down, says their majority."
-          description: "disque --cluster check says which, and what to do. A node that is gone for good: disque --cluster remove ID."
+          summary: "A majority of the cluster considers {{ $value }} nodes down."
+          description: "disque --cluster check names them. Remove a node that will not return with disque --cluster remove ID."
 
       - alert: DisqueNodeSuspected
         expr: disque_cluster_nodes{state="suspected"} > 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} gets no answer from {{ $value }} nodes that others can reach."
-          description: "Most often a part of the network between nodes is closed: both the port for clients and the one for nodes must be open."
+          summary: "{{ $labels.instance }} cannot reach {{ $value }} nodes that others can reach."
+          description: "This is usually a partial network partition. The client port and the cluster bus port must both be open between nodes."
 
       - alert: DisqueTooFewNodesForCopies
         expr: disque_cluster_reachable_nodes < disque_cluster_size - 1 and disque_cluster_reachable_nodes < 2
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} reaches {{ $value }} other nodes: jobs with three copies are refused (NOREPL)."
-          description: "Bring nodes back, or make room on those that are short of memory, which take no copies."
+          summary: "{{ $labels.instance }} reaches {{ $value }} other nodes, so jobs with REPLICATE 3 are refused (NOREPL)."
+          description: "Bring nodes back, or free memory on those that are too full to accept replicas."
 
       - alert: DisqueMemoryHigh
         expr: disque_memory_used_bytes / (disque_memory_max_bytes > 0) > 0.75
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory and keeps no new copies."
-          description: "Are workers keeping up? More workers, more nodes, or a larger maxmemory."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory and accepts no new replicas."
+          description: "Add workers or nodes, or raise maxmemory."
 
       - alert: DisqueMemoryCritical
         expr: disque_memory_used_bytes / (disque_memory_max_bytes > 0) > 0.95
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory: new jobs are refused (OOM)."
-          description: "CONFIG SET maxmemory helps at once if the machine has room. Then see which queues grow."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory and refuses new jobs (OOM)."
+          description: "CONFIG SET maxmemory helps at once if the machine has memory to spare. Then find the queues that grow."
 
       - alert: DisqueQueueStands
         expr: >
-          sum by (queue) (disque_queue_jobs{queue!=""}) > 0
-          and sum by (queue) (rate(disque_queue_jobs_out_total{queue!=""}[15m])) == 0
-          and sum by (queue) (disque_queue_paused{queue!="",direction="out"}) == 0
+          sum by (queue) (disque_queue_jobs{queue!="",queue!~".*\\.dead"}) > 0
+          and sum by (queue) (rate(disque_queue_jobs_out_total[15m])) == 0
+          and sum by (queue) (disque_queue_paused{direction="out"}) == 0
+          unless on (queue) disque_dead_letter_queue
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Nobody has taken a job from {{ $labels.queue }} for half an hour; {{ $value }} wait."
-          description: "Are its workers running, and do they ask for this name?"
+          summary: "{{ $labels.queue }} is stalled: {{ $value }} jobs wait, and none was delivered for at least 15 minutes."
+          description: "Check that its workers are running and fetch from this queue name."
 
+      # A queue's series disappear while it is idle, and increase() misses one that reappears with a value above 0. The
+      # second term catches those. It checks the node's own counter, because series also reappear after a failed scrape.
       - alert: DisqueDeadLetters
-        expr: sum by (queue) (increase(disque_queue_jobs_ended_total{queue!="",reason="dead"}[15m])) > 0
+        expr: >
+          sum by (queue) (
+            increase(disque_queue_jobs_ended_total{queue!="",reason="dead"}[15m]) > 0
+            or (
+              max_over_time((
+                disque_queue_jobs_ended_total{queue!="",reason="dead"} > 0
+                unless disque_queue_jobs_ended_total{reason="dead"} offset 2m
+              )[15m:1m])
+              and on (instance) (
+                increase(disque_jobs_ended_total{reason="dead"}[15m]) > 0 or disque_uptime_seconds < 900
+              )
+            )
+          )
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanize }} jobs of {{ $labels.queue }} were given up in a quarter of an hour."
-          description: "QPEEK on its dead queue shows them, SHOW the last error. Once the workers are mended, MOVE with the name of the dead queue gives each job back to them."
+          summary: "About {{ $value | humanize }} jobs of {{ $labels.queue }} were dead-lettered in 15 minutes."
+          description: "disque --cluster failed lists them with their last error. Fix the workers, then redrive them with MOVE or the dashboard."
 
       - alert: DisqueQueueLate
-        expr: max by (queue) (disque_queue_oldest_job_age_seconds{queue!=""}) > 3600
+        expr: >
+          max by (queue) (disque_queue_oldest_job_age_seconds{queue!="",queue!~".*\\.dead"}) > 3600
+          unless on (queue) disque_dead_letter_queue
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The first job in {{ $labels.queue }} was created {{ $value | humanizeDuration }} ago."
-          description: "Either workers do not keep up, or a job fails again and again: disque QPEEK shows it, and its NACKs."
+          summary: "The oldest job in {{ $labels.queue }} was created {{ $value | humanizeDuration }} ago."
+          description: "Either the workers cannot keep up, or a job keeps failing. QPEEK shows the job."
 
       - alert: DisqueQueueGrows
         expr: >
@@ -108,8 +126,8 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.queue }} has grown for an hour and holds {{ $value }} jobs."
-          description: "More come in than are done. Memory runs short next."
+          summary: "{{ $labels.queue }} has grown for at least 30 minutes and holds {{ $value }} jobs."
+          description: "Jobs arrive faster than they are processed, and will fill the memory."
 
       - alert: DisqueQueuePaused
         expr: max by (queue, direction) (disque_queue_paused{queue!=""}) == 1
@@ -117,41 +135,41 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "{{ $labels.queue }} has been paused ({{ $labels.direction }}) for an hour."
-          description: "Forgotten? PAUSE {{ $labels.queue }} none bcast opens it on all nodes."
+          description: "PAUSE {{ $labels.queue }} none bcast resumes it on all nodes."
 
       - alert: DisqueConnectionsRejected
         expr: increase(disque_connections_rejected_total[5m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refused {{ $value | humanize }} connections because of maxclients."
-          description: "CLIENT LIST shows who is connected; CONFIG SET maxclients admits more."
+          description: "CLIENT LIST shows the connections. CONFIG SET maxclients admits more."
 
       - alert: DisqueDescriptorsShort
         expr: process_open_fds{job="disque"} / process_max_fds{job="disque"} > 0.9
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its file descriptors open."
-          description: "Raise the limit of open files (LimitNOFILE of systemd, ulimit -n)."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
+          description: "Raise the open-file limit (LimitNOFILE in systemd, or ulimit -n)."
 
       - alert: DisqueSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(disque_loop_turn_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "One turn in a hundred of {{ $labels.instance }} takes longer than {{ $value | humanizeDuration }}."
-          description: "SLOWLOG GET names slow commands. If there are none, the machine is overloaded or swaps."
+          summary: "The p99 event loop latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          description: "SLOWLOG GET lists slow commands. If there are none, the machine is overloaded or swapping."
 
       - alert: DisqueRestarts
         expr: changes(process_start_time_seconds{job="disque"}[1h]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} was started {{ $value }} times within an hour."
-          description: "The log of each run ends with its reason; the kernel's log tells of processes that it killed for memory."
+          summary: "{{ $labels.instance }} restarted {{ $value }} times within an hour."
+          description: "Each run's log ends with the reason. The kernel log shows processes that were killed for lack of memory."
 
       - alert: DisqueLinksCut
         expr: sum by (instance, reason) (increase(disque_cluster_links_cut_total[10m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} ended links to other nodes: {{ $labels.reason }}."
-          description: "The log tells which. Something else than disque talking on the port for nodes, or a peer that does not read."
+          summary: "{{ $labels.instance }} closed cluster bus links: {{ $labels.reason }}."
+          description: "The log names the peers. Usually another program connects to the bus port, or a peer has stopped reading."

@@ -83,7 +83,7 @@ pub struct HttpFacts {
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
-    node.chain(process).chain(queue::FAMILIES.iter().map(|family| family.metric))
+    node.chain(process).chain(queue::FAMILIES.iter().map(|family| family.metric)).chain([DEAD_LETTER_QUEUE])
 }
 
 /// The metrics of the node.
@@ -117,6 +117,22 @@ pub fn queue_metrics(queues: &[QueueMetrics<'_>], rest: Option<&QueueMetrics<'_>
         queues.iter().for_each(|queue| (family.samples)(queue, ("queue", queue.name), &mut samples));
         rest.into_iter().for_each(|rest| (family.samples)(rest, ("rest", "yes"), &mut samples));
     }
+    text
+}
+
+const DEAD_LETTER_QUEUE: Metric = Metric {
+    name: "disque_dead_letter_queue",
+    kind: MetricKind::Gauge,
+    labels: "queue",
+    help: "1 for each queue that a policy names as its dead-queue.",
+};
+
+/// Marks the dead-letter queues whose names do not identify them, so that alerts can skip them.
+pub(crate) fn dead_letter_queue_metrics<'a>(queues: impl Iterator<Item = &'a str>) -> String {
+    let mut text = String::new();
+    head(&DEAD_LETTER_QUEUE, &mut text);
+    let mut samples = Samples::new(DEAD_LETTER_QUEUE.name, &mut text);
+    queues.for_each(|queue| samples.labelled(&[("queue", queue)], 1));
     text
 }
 

@@ -59,6 +59,7 @@ fn answer() -> String {
     node_metrics(&source)
         + &process_metrics(&process)
         + &queue_metrics(&[queue], Some(&QueueMetrics::default()))
+        + &dead_letter_queue_metrics(["failed"].into_iter())
 }
 
 #[test]

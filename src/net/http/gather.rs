@@ -4,9 +4,9 @@ use std::fs;
 
 use nix::sys::resource::{Resource, getrlimit};
 
-use super::App;
 use super::health::Condition;
 use super::mailbox::Unavailable;
+use super::{App, policy};
 use crate::admin::{
     self, CpuFacts, MemoryFacts, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, ServerFacts,
 };
@@ -65,7 +65,11 @@ impl App {
             Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
             queues => queues?,
         };
-        text.push_str(&queue_text(&queues, now, self.settings().metrics_queues));
+        let limit = self.settings().metrics_queues;
+        text.push_str(&queue_text(&queues, now, limit));
+        let dead = self.event_loop.call(policy::dead_letter_queues).await?;
+        let dead = dead.iter().filter_map(|name| admin::is_fit_for_label(name)).take(limit);
+        text.push_str(&admin::dead_letter_queue_metrics(dead));
         Ok(text)
     }
 }

@@ -1,6 +1,6 @@
-//! The dashboard's views of queue policies, topics and bindings.
+//! Queue policies, topics and bindings, for the dashboard and the metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -82,6 +82,17 @@ async fn bindings(caller: &Caller, app: &App) -> Result<Vec<Binding>, Response> 
     let rows =
         rows.filter(|[topic, ..]| caller.may(&Request::Topic(TopicRequest::List { topic: Some(topic) })));
     Ok(rows.map(|[topic, queue, filter]| Binding { topic, queue, filter }).collect())
+}
+
+/// The queues that policies name as `dead-queue`.
+pub(super) fn dead_letter_queues(server: &mut Server) -> BTreeSet<Vec<u8>> {
+    if server.aof.load.is_some() {
+        return BTreeSet::new();
+    }
+    let rows = triples(server.query(Request::QConf(QConf::List))).into_iter();
+    rows.filter(|[_, field, value]| field == b"dead-queue" && value != b"default")
+        .map(|[.., name]| name)
+        .collect()
 }
 
 fn triples(reply: Option<&Reply>) -> Vec<[Vec<u8>; 3]> {

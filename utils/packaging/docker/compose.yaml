@@ -8,6 +8,8 @@ x-node: &node
   build:
     context: ../../..
     dockerfile: utils/packaging/docker/Dockerfile
+  # Passed on if they are set. Set both before you publish a port on another address than 127.0.0.1.
+  environment: [DISQUE_REQUIREPASS, DISQUE_CLUSTER_SECRET]
   restart: unless-stopped
   stop_grace_period: 2m
   command:

@@ -1,17 +1,19 @@
-# Three nodes that keep their jobs: kubectl apply -f disque.yaml
+# Three nodes with persistent jobs. The pods start once their secrets exist:
 #
-# Nodes find each other by the names of the headless service, and announce the addresses of their pods, which change with
-# each restart; their identity is in their volumes. Put the image where your cluster finds it.
+#   kubectl create secret generic disque \
+#     --from-literal=password=$(openssl rand -hex 32) --from-literal=cluster-secret=$(openssl rand -hex 32)
+#   kubectl apply -f disque.yaml
+#
+# Nodes find each other through the headless service and announce their pod addresses, which change with each restart.
+# A node's identity is on its volume. Push the image to a registry that your cluster can reach.
 apiVersion: v1
-kind: Secret
+kind: ConfigMap
 metadata:
   name: disque
-stringData:
-  password: change-me
-  # Read by the server; further directives may follow.
+data:
   disque.conf: |
-    requirepass change-me
     appendonly yes
+    appendfsync everysec
     maxmemory 1gb
 ---
 apiVersion: v1
@@ -101,6 +103,13 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: { fieldPath: status.podIP }
+            - name: DISQUE_REQUIREPASS
+              valueFrom:
+                secretKeyRef: { name: disque, key: password }
+            - name: DISQUE_CLUSTER_SECRET
+              valueFrom:
+                secretKeyRef: { name: disque, key: cluster-secret }
+            # For the disque command in kubectl exec.
             - name: DISQUE_PASSWORD
               valueFrom:
                 secretKeyRef: { name: disque, key: password }
@@ -108,14 +117,16 @@ spec:
             - { name: clients, containerPort: 7711 }
             - { name: nodes, containerPort: 17711 }
             - { name: http, containerPort: 8711 }
-          # Not ready while it loads, while its disk cannot be written, and when it leaves the cluster.
+          # Not ready while it loads, while its disk cannot be written, and when it leaves the cluster. A full node stays ready,
+          # because workers must reach it to drain it. With tls-http, add "scheme: HTTPS" to both probes.
           readinessProbe:
-            httpGet: { path: /health/ready, port: http }
+            httpGet: { path: "/health/ready?exclude=memory", port: http }
             periodSeconds: 5
             timeoutSeconds: 3
-          # Only a hanging process is to be restarted: a node that loads, or whose disk is full, gains nothing by it.
+          # Fails only if the event loop is stalled. A restart does not help a node that is loading or has a full disk.
           livenessProbe:
-            tcpSocket: { port: clients }
+            httpGet: { path: /health/live, port: http }
+            timeoutSeconds: 3
             periodSeconds: 10
             failureThreshold: 6
           resources:
@@ -130,9 +141,7 @@ spec:
             - { name: configuration, mountPath: /etc/disque, readOnly: true }
       volumes:
         - name: configuration
-          secret:
-            secretName: disque
-            items: [{ key: disque.conf, path: disque.conf }]
+          configMap: { name: disque }
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,0 +1,117 @@
+# promtool test rules tests/monitoring/alerts.yml
+#
+# Each case checks the complete set of firing alerts.
+rule_files: [../../utils/monitoring/alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: backlog alerts fire for a stalled queue, and not for dead-letter queues
+    interval: 1m
+    input_series:
+      - { series: 'disque_queue_jobs{queue="mail"}', values: 1x90 }
+      - { series: 'disque_queue_jobs_out_total{queue="mail"}', values: 7x90 }
+      - { series: 'disque_queue_paused{queue="mail",direction="out"}', values: 0x90 }
+      - { series: 'disque_queue_oldest_job_age_seconds{queue="mail"}', values: 0+60x90 }
+      - { series: 'disque_queue_jobs{queue="mail.dead"}', values: 1x90 }
+      - { series: 'disque_queue_jobs_out_total{queue="mail.dead"}', values: 0x90 }
+      - { series: 'disque_queue_paused{queue="mail.dead",direction="out"}', values: 0x90 }
+      - { series: 'disque_queue_oldest_job_age_seconds{queue="mail.dead"}', values: 0+60x90 }
+      - { series: 'disque_queue_jobs{queue="failed"}', values: 1x90 }
+      - { series: 'disque_queue_jobs_out_total{queue="failed"}', values: 0x90 }
+      - { series: 'disque_queue_paused{queue="failed",direction="out"}', values: 0x90 }
+      - { series: 'disque_queue_oldest_job_age_seconds{queue="failed"}', values: 0+60x90 }
+      - { series: 'disque_dead_letter_queue{queue="failed"}', values: 1x90 }
+    promql_expr_test:
+      - expr: &firing count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="DisqueQueueStands",queue="mail"}', value: 1 }
+          - { labels: '{alertname="DisqueQueueLate",queue="mail"}', value: 1 }
+
+  - name: a paused queue is not stalled, and a busy one can still grow
+    interval: 1m
+    input_series:
+      - { series: 'disque_queue_jobs{queue="paused"}', values: 5x90 }
+      - { series: 'disque_queue_jobs_out_total{queue="paused"}', values: 0x90 }
+      - { series: 'disque_queue_paused{queue="paused",direction="out"}', values: 1x90 }
+      - { series: 'disque_queue_jobs{queue="busy"}', values: 0+100x90 }
+      - { series: 'disque_queue_jobs_out_total{queue="busy"}', values: 0+50x90 }
+      - { series: 'disque_queue_paused{queue="busy",direction="out"}', values: 0x90 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="DisqueQueuePaused",queue="paused"}', value: 1 }
+          - { labels: '{alertname="DisqueQueueGrows",queue="busy"}', value: 1 }
+
+  - name: dead letters are noticed however their series begins, and the alert ends
+    interval: 1m
+    input_series:
+      - { series: 'disque_queue_jobs_ended_total{instance="a",queue="rises",reason="dead"}', values: 0x29 1x40 }
+      - { series: 'disque_queue_jobs_ended_total{instance="a",queue="starts-at-1",reason="dead"}', values: _x30 1x40 }
+      - { series: 'disque_queue_jobs_ended_total{instance="a",queue="returns-at-1",reason="dead"}', values: 1x22 stale _x6 1x40 }
+      - { series: 'disque_queue_jobs_ended_total{instance="a",queue="old",reason="dead"}', values: 4x70 }
+      - { series: 'disque_jobs_ended_total{instance="a",reason="dead"}', values: 5x29 8x40 }
+      - { series: 'disque_queue_jobs_ended_total{instance="b",queue="new-node",reason="dead"}', values: _x30 1x40 }
+      - { series: 'disque_jobs_ended_total{instance="b",reason="dead"}', values: _x30 1x40 }
+      - { series: 'disque_uptime_seconds{instance="b"}', values: _x30 10+60x40 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 29m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="DisqueDeadLetters",queue="rises"}', value: 1 }
+          - { labels: '{alertname="DisqueDeadLetters",queue="starts-at-1"}', value: 1 }
+          - { labels: '{alertname="DisqueDeadLetters",queue="returns-at-1"}', value: 1 }
+          - { labels: '{alertname="DisqueDeadLetters",queue="new-node"}', value: 1 }
+      - { expr: *firing, eval_time: 50m, exp_samples: [] }
+
+  - name: failed scrapes do not turn old dead letters into new ones
+    interval: 1m
+    input_series:
+      - { series: 'disque_queue_jobs_ended_total{instance="a",queue="old",reason="dead"}', values: 4x22 stale _x6 4x40 }
+      - { series: 'disque_jobs_ended_total{instance="a",reason="dead"}', values: 4x22 stale _x6 4x40 }
+      - { series: 'disque_uptime_seconds{instance="a"}', values: 90000+60x70 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 35m, exp_samples: [] }
+
+  - name: node alerts are silent at first, and fire when everything fails after 20 minutes
+    interval: 1m
+    input_series:
+      - { series: 'up{job="disque",instance="a"}', values: 1x20 0x40 }
+      - { series: 'disque_aof_write_failing{instance="a"}', values: 0x20 1x40 }
+      - { series: 'disque_aof_rewrite_failed{instance="a"}', values: 0x20 1x40 }
+      - { series: 'disque_cluster_nodes{instance="a",state="failing"}', values: 0x20 1x40 }
+      - { series: 'disque_cluster_nodes{instance="a",state="suspected"}', values: 0x20 1x40 }
+      - { series: 'disque_cluster_size{instance="a"}', values: 3x60 }
+      - { series: 'disque_cluster_reachable_nodes{instance="a"}', values: 2x20 0x40 }
+      - { series: 'disque_memory_max_bytes{instance="a"}', values: 100x60 }
+      - { series: 'disque_memory_used_bytes{instance="a"}', values: 70x20 96x40 }
+      - { series: 'disque_memory_max_bytes{instance="unlimited"}', values: 0x60 }
+      - { series: 'disque_memory_used_bytes{instance="unlimited"}', values: 500x60 }
+      - { series: 'disque_connections_rejected_total{instance="a"}', values: 0x20 1+1x40 }
+      - { series: 'process_max_fds{job="disque",instance="a"}', values: 100x60 }
+      - { series: 'process_open_fds{job="disque",instance="a"}', values: 50x20 95x40 }
+      - { series: 'disque_loop_turn_seconds_bucket{instance="a",le="0.01"}', values: 0+100x20 2000x40 }
+      - { series: 'disque_loop_turn_seconds_bucket{instance="a",le="1"}', values: 0+100x60 }
+      - { series: 'disque_loop_turn_seconds_bucket{instance="a",le="+Inf"}', values: 0+100x60 }
+      - { series: 'process_start_time_seconds{job="disque",instance="a"}', values: 0x20 1+1x40 }
+      - { series: 'disque_cluster_links_cut_total{instance="a",reason="garbage"}', values: 0x20 1+1x40 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 20m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 58m
+        exp_samples:
+          - { labels: '{alertname="DisqueDown"}', value: 1 }
+          - { labels: '{alertname="DisqueAofFailing"}', value: 1 }
+          - { labels: '{alertname="DisqueAofRewriteFailed"}', value: 1 }
+          - { labels: '{alertname="DisqueNodeFailing"}', value: 1 }
+          - { labels: '{alertname="DisqueNodeSuspected"}', value: 1 }
+          - { labels: '{alertname="DisqueTooFewNodesForCopies"}', value: 1 }
+          - { labels: '{alertname="DisqueMemoryHigh"}', value: 1 }
+          - { labels: '{alertname="DisqueMemoryCritical"}', value: 1 }
+          - { labels: '{alertname="DisqueConnectionsRejected"}', value: 1 }
+          - { labels: '{alertname="DisqueDescriptorsShort"}', value: 1 }
+          - { labels: '{alertname="DisqueSlow"}', value: 1 }
+          - { labels: '{alertname="DisqueRestarts"}', value: 1 }
+          - { labels: '{alertname="DisqueLinksCut"}', value: 1 }
