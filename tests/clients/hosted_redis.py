@@ -54,6 +54,15 @@ def a_pipeline_has_its_answers_in_order():
     equal((len(jobs), count, end), (2, 2, "end"))
 
 
+def a_transaction_runs_whole_or_not_at_all():
+    redis, queue = client(), suite.queue()
+    _, count = redis.multi().execute(["ADDJOB", queue, "a", 0]).execute(["QLEN", queue]).exec()
+    equal(count, 1)
+    broken = redis.multi().execute(["ADDJOB", queue, "b", 0]).execute(["NOSUCH"])
+    refused(UpstashError, "unknown command", broken.exec)
+    equal(redis.execute(["QLEN", queue]), 1)
+
+
 def errors_are_errors():
     refused(UpstashError, "TTL must be a number > 0", client().execute, ["ADDJOB", "q", "b", "0", "TTL", "0"])
     refused(UpstashError, "NOAUTH", client(token="wrong").execute, ["PING"])
@@ -63,5 +72,6 @@ suite.case("it is turned on while the server runs", turn_on)
 suite.case("a job is added, fetched and acknowledged", a_job_is_added_fetched_and_acknowledged)
 suite.case("a waiting client gets the job that comes", a_waiting_client_gets_the_job_that_comes)
 suite.case("a pipeline has its answers in order", a_pipeline_has_its_answers_in_order)
+suite.case("a transaction runs whole or not at all", a_transaction_runs_whole_or_not_at_all)
 suite.case("errors are errors", errors_are_errors)
 suite.end()

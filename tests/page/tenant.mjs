@@ -76,8 +76,9 @@ await test('a queue shows its policy, bindings and workers', `${proxied}#queue=s
   assert.deepEqual(await texts('#detail pre'), ['published']);
 });
 
-await test('topics show their traffic', `${proxied}#topics`, async ({ texts }) => {
-  assert.deepEqual((await texts('#topics td')).slice(0, 2), ['shop.events', '1']);
+await test('topics show their traffic', `${proxied}#topics`, async ({ tab, texts }) => {
+  await tab.until('document.querySelector("#topics td.number").innerText === "0"');
+  assert.deepEqual((await texts('#topics td')).slice(0, 4), ['shop.events', '0', 'shop.mail', 'total>100']);
 });
 
 await test('nodes show their memory', `${proxied}#nodes`, async ({ texts }) => {

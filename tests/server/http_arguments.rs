@@ -99,6 +99,7 @@ fn json_may_begin_with_a_byte_order_mark() {
         "\u{feff}data",
         "an argument is data"
     );
+    assert!(http.post("/", JSON, r#"["PING",]"#).body.contains("trailing comma at line 1 column 9"));
     let utf16 = http.post("/", JSON, "[\0\"\0P\0I\0N\0G\0\"\0]\0");
     assert!(utf16.code == 400 && utf16.body.contains("UTF-16"), "{}", utf16.body);
 }

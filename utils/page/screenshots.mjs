@@ -3,8 +3,8 @@
 //
 //   utils/page/screenshots.mjs [path of disque-server [directory for the pictures]]
 //
-// Needs Chromium. Starts servers of its own on free ports, gives them a load, and stops them. Takes two minutes: the server keeps a
-// point of its plots every two seconds.
+// Needs Chromium. Starts servers of its own on free ports, gives them a load, and stops them. Takes six minutes, in which the
+// charts fill.
 
 import { spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -66,7 +66,7 @@ function load(nodes, queues) {
     while (on) {
       time += 1
       for (const [at, { name, into, out, swing }] of queues.entries()) {
-        const tide = 1 + swing * Math.sin(time / 12 + at)
+        const tide = 1 + swing * Math.sin(time / 90 + at)
         const add = Array.from({ length: Math.round(into * tide) }, () => ['ADDJOB', name, JSON.stringify({ to: `user-${time}@example.com`, template: 'welcome', n: time }), 0, 'REPLICATE', 1])
         const take = Math.round(out)
         const node = nodes[0]
@@ -91,9 +91,18 @@ async function trouble(node) {
   const taken = await ids(['GETJOB', 'NOHANG', 'COUNT', 22, 'FROM', 'newsletter'])
   for (const [n, id] of taken.entries()) {
     if (n % 3 === 0) await node.run(['NACK', id, 'DEAD', 'REASON', 'ValueError: there is no template named goodbye'])
-    else if (n % 3 === 1) await node.run(['NACK', id, 'DELAY', 40 + 9 * n, 'REASON', 'SMTPServerDisconnected: Connection unexpectedly closed'])
+    else if (n % 3 === 1) await node.run(['NACK', id, 'DELAY', 400 + 9 * n, 'REASON', 'SMTPServerDisconnected: Connection unexpectedly closed'])
   }
   await node.run(...Array.from({ length: 9 }, (_, n) => ['ADDJOB', 'invoices', mail(n), 0, 'DELAY', 600 + 300 * n]))
+}
+
+/** Named connections that stay: they wait for a job, or have got one. */
+function workers(nodes, queues) {
+  return queues.map((queue, n) => {
+    const socket = createConnection(nodes[n % nodes.length].port, '127.0.0.1').on('error', () => {}).unref()
+    socket.write(`CLIENT SETNAME ${queue}-${n + 1}\r\nGETJOB FROM ${queue}\r\n`)
+    return socket
+  })
 }
 
 const browser = await startBrowser('chromium')
@@ -106,6 +115,7 @@ async function picture(name, tab) {
 async function show(url, hash, options) {
   const tab = await browser.tab(options)
   await tab.open(url + hash)
+  await tab.value('{ const range = document.querySelector(".range"); range.selectedIndex = 0; range.dispatchEvent(new Event("change")) }')
   await pause(2600)
   return tab
 }
@@ -117,7 +127,8 @@ try {
   const lone = await Server.start()
   await picture('page-empty', await show(lone.url, '', { width: 1100, height: 520 }))
 
-  const nodes = [await Server.start(), await Server.start(), await Server.start()]
+  const nodes = []
+  while (nodes.length < 3) nodes.push(await Server.start('--maxmemory', '64mb'))
   for (const node of nodes.slice(1)) await nodes[0].run(['CLUSTER', 'MEET', '127.0.0.1', node.port])
   const queues = [
     { name: 'emails', into: 12, out: 11, swing: 0.9 },
@@ -126,15 +137,24 @@ try {
     { name: 'search index', into: 9, out: 8, swing: 0.3 },
     { name: 'reports:nightly', into: 1, out: 0, swing: 0 },
     { name: 'webhooks', into: 5, out: 5, swing: 1 },
+    { name: 'orders', into: 1, out: 0, swing: 0.6 },
   ]
+  await nodes[0].run(['QBIND', 'orders', 'invoices'], ['QBIND', 'orders', 'audit', 'WHERE', 'total > 100'], ['QCONF', 'SET', 'invoices', 'retry', '2m', 'max-deliveries', 5])
   const stop = load(nodes, queues)
+  await pause(3000)
   await trouble(nodes[1])
   await nodes[0].run(['PAUSE', 'reports:nightly', 'out', 'BCAST'])
-  await pause(60000)
+  await pause(300000)
+  workers(nodes, ['emails', 'emails', 'invoices', 'audit', 'exports', 'exports'])
   const url = nodes[0].url
-  const size = { width: 1200, height: 760 }
+  const size = { width: 1200, height: 800 }
   await picture('page-light', await show(url, '', size))
-  await picture('page-retrying', await show(url, '#state=retrying', { ...size, scheme: 'dark' }))
+  const retrying = await show(url, '#state=retrying', { ...size, height: 620, scheme: 'dark' })
+  await retrying.value('Array.from(document.querySelectorAll("#jobs input")).slice(1, 4).forEach((box) => box.click())')
+  await picture('page-retrying', retrying)
+  await picture('page-workers', await show(url, '#workers', { ...size, height: 480 }))
+  await picture('page-topics', await show(url, '#topics', size))
+  await picture('page-policy', await show(url, '#queue=invoices&policy', size))
   await picture('page-phone', await show(url, '', phone))
   await picture('page-phone-dead', await show(url, '#queue=newsletter&state=dead', { ...phone, scheme: 'dark' }))
   const asking = await show(url, '#queue=newsletter&state=dead', size)

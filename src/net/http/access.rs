@@ -1,27 +1,16 @@
 //! Who may ask: the password, and the defences against what other pages make a browser send.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use super::caller::Caller;
 use super::request::{Method, Request};
 use super::response::Response;
-
-/// The delay before a wrong password is refused, which slows down guessing.
-const WRONG_PASSWORD: Duration = Duration::from_millis(250);
 
 /// Every dashboard action needs this header. Another origin can only send it after a CORS preflight, which is never granted.
 const ACTION_HEADER: &str = "x-disque-action";
 /// The `SameSite=Strict` cookie in which the dashboard repeats the header's value.
 const TOKEN_COOKIE: &[u8] = b"disque-csrf=";
 const MIN_TOKEN_LEN: usize = 16;
-
-/// Delays the refusal of a request that has brought credentials.
-pub(super) async fn delay_wrong_password(request: &Request) {
-    if request.header("authorization").is_some() {
-        tokio::time::sleep(WRONG_PASSWORD).await;
-    }
-}
 
 /// The answer to a request that proves no user.
 pub(super) fn ask_for_password() -> Response {

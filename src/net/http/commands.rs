@@ -73,21 +73,16 @@ pub(super) fn authenticate(
 /// Runs the request's commands. `None` if the client has left.
 pub(super) async fn respond(request: &Request, connection: &Connection, app: &App) -> Option<Response> {
     let settings = app.settings();
+    let caller = match authenticate(request, connection.peer, &settings) {
+        Ok(caller) => caller,
+        Err((code, why)) => return Some(error(code, why)),
+    };
     let Some(_running) = app.connections.begin_command(settings.max_commands) else {
         return Some(error(503, "ERR max number of clients reached").with("connection", "close"));
     };
-    let caller = match authenticate(request, connection.peer, &settings) {
-        Ok(caller) => caller,
-        Err((code, why)) => {
-            if code == 401 {
-                access::delay_wrong_password(request).await;
-            }
-            return Some(error(code, why));
-        }
-    };
     let commands = match parse(request) {
         Ok(commands) => commands,
-        Err(why) => return Some(error(400, why)),
+        Err(why) => return Some(error(400, &why)),
     };
     if !commands.iter().all(|words| may_carry(request.method, words)) {
         return Some(error(405, "ERR send this command by GET or POST").with("allow", "GET, POST"));
@@ -187,7 +182,7 @@ fn error(code: u16, why: &str) -> Response {
     Response::json(&json!({ "error": why })).with_code(code)
 }
 
-fn parse(request: &Request) -> Result<Vec<Command>, &'static str> {
+fn parse(request: &Request) -> Result<Vec<Command>, String> {
     const USAGE: &str = "ERR the body is a command as a list, such as [\"ADDJOB\",\"emails\",\"hello\",\"0\"]; \
                          for /pipeline and /multi-exec a list of such lists";
     let format = Format::of(request);
@@ -196,7 +191,7 @@ fn parse(request: &Request) -> Result<Vec<Command>, &'static str> {
         vec![request.path_words().into_iter().chain(body).chain(request.query_words()).collect()]
     } else {
         if request.query_words().next().is_some() {
-            return Err("ERR a command in the body takes no query; put all arguments into the list");
+            return Err("ERR a command in the body takes no query; put all arguments into the list".into());
         }
         let text = request.json_text()?;
         let lists: Result<Vec<Vec<&RawValue>>, _> = match format {
@@ -204,17 +199,22 @@ fn parse(request: &Request) -> Result<Vec<Command>, &'static str> {
             _ => serde_json::from_slice(text),
         };
         let words = |list: Vec<&RawValue>| list.into_iter().map(word).collect::<Option<Command>>();
-        lists.map_err(|_| USAGE)?.into_iter().map(words).collect::<Option<_>>().ok_or(USAGE)?
+        let explain = |error: serde_json::Error| match error.is_data() {
+            true => USAGE.to_owned(),
+            false => format!("ERR the body is not valid JSON: {error}"),
+        };
+        lists.map_err(explain)?.into_iter().map(words).collect::<Option<_>>().ok_or(USAGE)?
     };
     if commands.is_empty() || commands.iter().any(Vec::is_empty) {
-        return Err(USAGE);
+        return Err(USAGE.into());
     }
     if commands.len() > MAX_COMMANDS {
-        return Err("ERR a request has at most 10000 commands; send the others with another one");
+        return Err("ERR a request has at most 10000 commands; send the others with another one".into());
     }
     if commands.iter().any(needs_connection) {
         return Err(
-            "ERR this command is about the connection, and over HTTP there is none; use the port for clients",
+            "ERR this command is about the connection, and over HTTP there is none; use the port for clients"
+                .into(),
         );
     }
     Ok(commands)
@@ -267,7 +267,7 @@ mod tests {
     use super::super::request::tests::parsed;
     use super::*;
 
-    fn read(path: &str, body: &str) -> Result<Vec<Command>, &'static str> {
+    fn read(path: &str, body: &str) -> Result<Vec<Command>, String> {
         let mut request = parsed(&format!("POST {path} HTTP/1.1\r\nHost: h\r\n\r\n"));
         request.body = body.as_bytes().to_vec();
         parse(&request)

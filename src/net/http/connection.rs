@@ -16,7 +16,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::accept::Slot;
 use super::request::Request;
@@ -32,6 +32,8 @@ const MAX_SMALL_BODY: usize = 16 * 1024;
 const MAX_COMMAND_BODY: usize = 64 * 1024 * 1024;
 /// Each byte of a body extends its deadline by this much, so a large upload needs about 100 kB/s.
 const TIME_PER_BODY_BYTE: Duration = Duration::from_micros(10);
+/// Slows down password guessing. The connection can be evicted meanwhile, so guessers cannot lock out health checks.
+const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(250);
 /// How long input is discarded after the last response. Closing with unread input would reset the connection, and the
 /// client might never see why its request was refused.
 const LINGER: Duration = Duration::from_secs(2);
@@ -93,9 +95,13 @@ impl Connection {
         request: hyper::Request<Incoming>,
     ) -> io::Result<hyper::Response<Payload>> {
         self.socket.begin_request();
+        let has_credentials = request.headers().contains_key("authorization");
         let response = self.handle(request).await.ok_or(io::ErrorKind::ConnectionAborted)?;
         self.slot.app.count_response(response.code());
         self.slot.set_idle();
+        if response.code() == 401 && has_credentials {
+            sleep(WRONG_PASSWORD_DELAY).await;
+        }
         self.socket.begin_response();
         let socket = Rc::clone(&self.socket);
         Ok(response.into_hyper().map(|(bytes, jobs)| Payload { bytes, jobs, socket }))

@@ -58,7 +58,6 @@ export function drawTopics({ now, total, topics }) {
     const rowspan = topic.bindings.length;
     const head = index > 0 ? [] : [
       cell('', 'name', queueLink(topic.name)),
-      cell('published', 'number', count(topic.published)),
       cell('published / s', 'number', rateOf(`topic ${coded(topic.name)}`, now, topic.published)),
     ];
     head.forEach((element) => element.setAttribute('rowspan', String(rowspan)));
