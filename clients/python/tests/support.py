@@ -1,13 +1,15 @@
-"""Fixtures for tests that need TLS servers or forked processes."""
+"""Fixtures for tests that need servers, TLS or forked processes."""
 
 import multiprocessing
 import os
 import pathlib
+import re
 import traceback
 import unittest
 from unittest import mock
 
-from servers import PATIENCE, Server, free_port
+from disque import Disque
+from servers import PATIENCE, Server, cluster, free_port
 
 CERTIFICATES = pathlib.Path(__file__).resolve().parents[3] / "tests" / "tls"
 FORK = multiprocessing.get_context("fork")
@@ -63,3 +65,21 @@ class ServerTest(unittest.TestCase):
             return value
 
         return result
+
+    def cluster(self, *options):
+        nodes = cluster(3, *options)
+        for node in nodes:
+            self.addCleanup(node.remove)
+        return nodes
+
+    def client(self, server, **options):
+        return self.enter(Disque(server.address, **options))
+
+    def enter(self, context):
+        value = context.__enter__()
+        self.addCleanup(context.__exit__, None, None, None)
+        return value
+
+
+def statistic(client, section, name):
+    return int(re.search(rf"^{name}\D+(\d+)", client.command("INFO", section).decode(), re.M)[1])

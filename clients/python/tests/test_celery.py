@@ -10,6 +10,7 @@ import tempfile
 import time
 import unittest
 
+from disque import Job
 from servers import Server, eventually
 
 HERE = pathlib.Path(__file__).parent
@@ -87,8 +88,9 @@ class CeleryBroker(unittest.TestCase):
             client, leases = connection.default_channel.disque, connection.transport.leases
             cancelled, other = (client.add("leases", "x") for _ in range(2))
             client.cancel(cancelled)
-            leases.due = {cancelled: (0.0, 60.0), other: (0.0, 60.0)}
-            leases.renew()
+            for id in (cancelled, other):
+                leases.hold(Job(id, "leases", b"x"), 0)
+            leases.renew(client)
             self.assertEqual(client.show(other)["state"], "active")
 
     def test_a_restarted_server_loses_nothing(self) -> None:

@@ -93,9 +93,11 @@ class Blocking(unittest.TestCase):
         self.disque.command("PAUSE", "q", "in")
         with self.assertRaises(disque.QueuePaused):
             self.disque.add("q", "x")
-        with self.assertRaises(disque.Unreachable) as raised:
-            disque.Disque("127.0.0.1:1", rounds=2).fetch("q")
-        self.assertIn("127.0.0.1:1", str(raised.exception))
+        with socket.socket() as deaf, self.assertRaises(disque.Unreachable) as raised:
+            deaf.bind(("127.0.0.1", 0))
+            address = f"127.0.0.1:{deaf.getsockname()[1]}"
+            disque.Disque(address, rounds=2).fetch("q")
+        self.assertIn(address, str(raised.exception))
 
     def test_passwords_travel_in_the_address(self) -> None:
         locked = Server("--requirepass", "a/b@c")

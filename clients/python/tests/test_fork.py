@@ -88,7 +88,7 @@ class PlainConnections(ServerTest):
             message = queue.get(timeout=PATIENCE)
             self.fork(connection.close)()
             self.assertEqual(queue.qsize(), 0)
-            self.assertEqual(self.fork(lambda: connection.transport.leases.due)(), {})
+            self.assertEqual(self.fork(lambda: connection.transport.leases.held)(), {})
             message.ack()
 
     def test_closing_the_transport_does_not_read_the_parents_reply(self):

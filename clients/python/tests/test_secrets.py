@@ -108,7 +108,7 @@ class BackendTls(BrokerTls):
     def connect(self, url, setting):
         app = Celery(backend=url)
         app.conf.redis_backend_use_ssl = setting
-        app.backend.disque._core.rounds = 1
+        app.backend.disque._core.pool.rounds = 1
         app.backend.get("key")
 
     def display(self, url):
@@ -123,7 +123,7 @@ class CeleryApplication(ServerTest):
             url = f"disques://{credentials}@{server.address}"
             with kombu.Connection(f"{url};{url}") as connection:
                 connection.maybe_switch_next()
-                [seed] = connection.transport.disque._core.seeds
+                [seed] = connection.transport.disque._core.pool.topology.seeds
                 self.assertEqual((seed.tls, seed.port), (True, server.port))
                 connection.connect()
                 self.assertNotIn(SECRET, repr([connection, {**connection.info(), "password": None}]))

@@ -169,7 +169,7 @@ class Command(unittest.TestCase):
         with tempfile.TemporaryDirectory() as directory:
             pathlib.Path(directory, "tasks.py").write_text(example.replace("7711", str(server.port)))
             subprocess.run([sys.executable, "tasks.py"], cwd=directory, check=True)
-            command = [sys.executable, "-u", "-m", "disque", "tasks:worker"]
+            command = [sys.executable, "-u", "-m", "disque", "tasks:worker", "--threads", "1"]
             with subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True) as process:
                 lines = [process.stdout.readline() for _ in range(2)]
                 process.send_signal(signal.SIGINT)

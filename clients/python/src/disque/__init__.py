@@ -3,12 +3,16 @@
 `Disque` and `Worker` block and use threads; `disque.asyncio` has the same for asyncio.
 """
 
+from ._nodes import Tls
+from .cancellation import Cancellation, JobAborted
 from .client import Disque
 from .errors import (
     AccessDenied,
     BadJobId,
     Cancelled,
+    CommitUnconfirmed,
     DisqueError,
+    JobFailed,
     Leaving,
     Loading,
     NoSuchJob,
@@ -24,27 +28,37 @@ from .errors import (
     Unsupported,
 )
 from .jobs import End, Job
+from .records import Binding, DeadLetter, Policy, Schedule
 from .worker import GiveUp, TryAgain, Worker
 
 __all__ = [
     "AccessDenied",
     "BadJobId",
+    "Binding",
+    "Cancellation",
     "Cancelled",
+    "CommitUnconfirmed",
+    "DeadLetter",
     "Disque",
     "DisqueError",
     "End",
     "GiveUp",
     "Job",
+    "JobAborted",
+    "JobFailed",
     "Leaving",
     "Loading",
     "NoSuchJob",
     "NotEnoughCopies",
     "OutOfMemory",
+    "Policy",
     "QueueFull",
     "QueuePaused",
     "Refused",
     "ReplyLost",
+    "Schedule",
     "Stale",
+    "Tls",
     "TooLate",
     "TryAgain",
     "Unreachable",

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
+import logging
 import os
 import ssl
 from collections.abc import Mapping, MutableMapping
@@ -13,7 +15,7 @@ from urllib.parse import parse_qsl
 import redis
 
 from . import _urls
-from ._core import DEFAULT_PORT, Address, addresses
+from ._nodes import DEFAULT_PORT, Address, addresses
 
 _TLS_OPTIONS = sorted(name for name in inspect.signature(redis.SSLConnection).parameters if name.startswith("ssl_"))
 #: Celery's reports print the backend's query, so it must not hold the password of a key.
@@ -35,19 +37,69 @@ def seeds(url: str, use_ssl: object) -> list[Address]:
 
 
 def broker_seeds(connection: Any) -> list[Address]:
-    """The nodes of a `kombu.Connection`."""
+    """The nodes of a `kombu.Connection`, followed by those of its other disque URLs."""
+    nodes = _current_seeds(connection)
+    for url in filter(_is_disque_url, connection.alt):
+        known = {(node.host, node.port) for node in nodes}
+        others = _with_login(seeds(url, connection.ssl), connection.userid, connection.password)
+        nodes += [node for node in others if (node.host, node.port) not in known]
+    return nodes
+
+
+def keep_urls_whole_on_failover(connection: Any) -> None:
+    """Kombu parses the next URL itself, which fails for one with several hosts and drops the TLS options of a query."""
+    switch = type(connection).switch
+
+    def switch_to(url: str) -> None:
+        if not _is_disque_url(url):
+            return switch(connection, url)  # type: ignore[no-any-return]
+        switch(connection, "localhost")
+        connection.hostname, connection.transport_cls = url, url.partition("://")[0]
+
+    if connection.alt and _is_disque_url(connection.alt[0]):
+        connection.switch = switch_to
+
+
+@functools.cache
+def warn_of_database_number(url: str, options_name: str) -> None:
+    """Once per process and URL."""
+    if any(part.location.partition("/")[2].strip("/").isdigit() for part in _urls.parse(url)):
+        logging.getLogger("disque.celery").warning(
+            "the database number in %s separates nothing; to keep applications apart, set global_keyprefix in %s",
+            _urls.redact(url),
+            options_name,
+        )
+
+
+def restore_backend_url(conf: Mapping[str, Any], redacted: str) -> str:
+    """The configured URL, with its credentials and options, if it names the same nodes."""
+    url = getattr(conf, "result_backend", None)
+    return url if isinstance(url, str) and _urls.redact(url, None) == redacted else redacted
+
+
+def _is_disque_url(url: str) -> bool:
+    return url.startswith(("disque://", "disques://"))
+
+
+def _current_seeds(connection: Any) -> list[Address]:
     url = connection.hostname or "localhost"
+    use_ssl = connection.ssl
     if "://" not in url:
-        # On failover Kombu splits the next URL into fields, and the scheme becomes the name of the transport.
+        use_ssl = use_ssl or connection.transport_cls == "disques"
+        # On failover from another kind of broker, Kombu splits the URL into fields.
         if _is_ipv6_address(url):
             url = f"[{url}]"
         if ":" not in url or url.endswith("]"):
             url = f"{url}:{connection.port or DEFAULT_PORT}"
-    nodes = seeds(url, connection.ssl or connection.transport_cls == "disques")
+    nodes = seeds(url, use_ssl)
     username, password = connection.userid, connection.password
     if password is None and connection.alt:
         # Kombu takes the password in `password@host` for a user name.
         username, password = None, username
+    return _with_login(nodes, username, password)
+
+
+def _with_login(nodes: list[Address], username: str | None, password: str | None) -> list[Address]:
     if password is None:
         return nodes
     return [replace(node, username=username, password=password) if node.password is None else node for node in nodes]
@@ -67,7 +119,7 @@ def redact_broker_info(connection: Any) -> None:
         if "://" in fields["hostname"] or "@" in fields["hostname"]:
             fields["hostname"] = _urls.redact(fields["hostname"], None)
         fields["userid"], fields["password"] = seed.username, seed.password
-        fields["alternates"] = [_urls.redact(url) for url in fields["alternates"]]
+        fields["alternates"] = [each for url in fields["alternates"] for each in _redacted_per_host(url)]
         if seed.tls_options:
             fields["ssl"] = {name: value for name, value in seed.tls_options.items() if name != "ssl_password"}
         return fields
@@ -86,6 +138,12 @@ def normalize_backend_url(conf: MutableMapping[str, Any], url: str) -> None:
         for key in list(settings):
             if str(key).lower().endswith("result_backend") and settings[key] == url:
                 settings[key] = normalized
+
+
+def _redacted_per_host(text: str) -> list[str]:
+    """Celery parses these URLs again, and accepts one host in each."""
+    urls = [replace(url, location=host.strip()) for url in _urls.parse(text) for host in url.location.split(",")]
+    return [url.render(None if url.password is None else "**") for url in urls]
 
 
 def _is_ipv6_address(host: str) -> bool:

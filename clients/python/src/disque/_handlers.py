@@ -33,11 +33,7 @@ def resolve_blocking(returned: object) -> object:
     """Like `resolve`, for a worker thread. An awaitable runs in a new event loop."""
     if not inspect.isawaitable(returned):
         return _refuse_generator(returned)
-    try:
-        return asyncio.run(resolve(returned))
-    except asyncio.CancelledError as error:
-        # As a BaseException it would end the thread instead of failing the job.
-        raise RuntimeError("the handler was cancelled") from error
+    return asyncio.run(resolve(returned))
 
 
 def _refuse_generator(result: object) -> object:

@@ -14,9 +14,11 @@ log = logging.getLogger("disque.worker")
 
 #: How long an idle worker waits at most until it notices that it is to stop.
 WAIT = 1.0
-#: A job that takes longer than this gets its lease renewed from then on.
-FIRST_RENEWAL = 0.4
-#: Pauses after failures in a row double between these two.
+#: How often a worker checks for signals and time limits.
+POLL = 0.05
+#: Seconds that an aborted handler gets to clean up before its job is given back.
+CLEANUP = 1.0
+#: Pauses after failed fetches in a row double between these two.
 SHORTEST_PAUSE = 0.02
 LONGEST_PAUSE = 5.0
 
@@ -39,12 +41,19 @@ class GiveUp(Exception):
 class Functions(Generic[F]):
     """Which function does the jobs of which queue."""
 
-    def __init__(self) -> None:
+    def __init__(self, time_limit: float | None = None) -> None:
+        _check_time_limit(time_limit)
+        self.time_limit = time_limit
+        self._time_limits: dict[str, float | None] = {}
         self.by_queue: dict[str, F] = {}
         self._around: list[Around] = []
 
-    def on(self, *queues: str) -> Callable[[F], F]:
-        """Makes the function below do the jobs of these queues. Queues that were named first are served first."""
+    def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
+        """Makes the function below do the jobs of these queues. Queues that were named first are served first.
+
+        `time_limit` overrides the worker's.
+        """
+        _check_time_limit(time_limit)
 
         def register(function: F) -> F:
             _handlers.check(function)
@@ -52,14 +61,21 @@ class Functions(Generic[F]):
                 if queue in self.by_queue:
                     raise ValueError(f"two functions for the queue {queue!r}")
                 self.by_queue[queue] = function
+                self._time_limits[queue] = time_limit
             return function
 
         return register
 
     def around(self, hook: Around) -> Around:
-        """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees."""
+        """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
+
+        If it suppresses an exception, the job is acknowledged.
+        """
         self._around.append(hook)
         return hook
+
+    def _time_limit(self, queue: str) -> float | None:
+        return self._time_limits.get(queue) or self.time_limit
 
     def _queues(self) -> list[str]:
         if not self.by_queue:
@@ -67,9 +83,9 @@ class Functions(Generic[F]):
         return list(self.by_queue)
 
 
-def reason(error: BaseException) -> str:
-    """What is told about a failed job, on one line."""
-    return f"{type(error).__name__}: {error}".replace("\n", " ")[:500]
+def _check_time_limit(seconds: float | None) -> None:
+    if seconds is not None and not seconds > 0:
+        raise ValueError("time_limit must be a positive number of seconds")
 
 
 def next_pause(failures: int) -> float:

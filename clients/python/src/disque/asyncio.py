@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import ExitStack
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import ExitStack, asynccontextmanager, suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
-import redis
-from redis.asyncio import Connection, SSLConnection
-from redis.asyncio.retry import Retry
-from redis.backoff import NoBackoff
-
-from . import _fork, _handlers
-from ._core import AddOptions, Address, Call, ConnectionFailed, Core, Word
-from ._work import FIRST_RENEWAL, WAIT, Functions, GiveUp, TryAgain, log, next_pause, reason
-from .errors import AccessDenied, Cancelled, DisqueError, NoSuchJob, TooLate, Unsupported
+from . import _features, _fork, _handlers
+from ._async_slots import AsyncSlots
+from ._async_wire import AsyncWire
+from ._core import AddOptions, Core
+from ._delivery import Outcome
+from ._nodes import Tls, Topology, addresses, with_tls
+from ._protocol import Word, to_text
+from ._supervisor import StopRequests, supervise
+from ._work import POLL, Functions, GiveUp, TryAgain, log
 from .jobs import End, Job
+from .records import Binding, DeadLetter, Missed, Policy, Schedule
 
 __all__ = ["Disque", "GiveUp", "Job", "TryAgain", "Worker"]
 
@@ -27,95 +27,35 @@ if TYPE_CHECKING:
     # In `typing` since Python 3.11.
     from typing_extensions import Unpack
 
-T = TypeVar("T")
-
-
-class _Wire:
-    def __init__(self, connect_timeout: float) -> None:
-        self.connect_timeout = connect_timeout
-
-    async def open(self, address: Address) -> Connection:
-        kind = SSLConnection if address.tls else Connection
-        connection = kind(
-            host=address.host,
-            port=address.port,
-            username=address.username,
-            password=address.password,
-            socket_connect_timeout=self.connect_timeout,
-            socket_timeout=None,
-            retry=Retry(NoBackoff(), 0),
-            protocol=2,
-            **address.tls_arguments(),
-        )
-        try:
-            await asyncio.wait_for(connection.connect(), self.connect_timeout)  # type: ignore[no-untyped-call]
-        except (redis.AuthenticationError, redis.ResponseError):
-            raise
-        except (redis.RedisError, OSError, asyncio.TimeoutError) as error:
-            raise ConnectionFailed(str(error) or "no answer in time") from None
-        return connection
-
-    async def ask(self, connection: Connection, words: Sequence[Word], limit: float) -> Any:
-        try:
-            await connection.send_command(*words)
-            return await asyncio.wait_for(connection.read_response(), limit)
-        except (redis.BusyLoadingError, redis.AuthenticationError):
-            raise
-        except asyncio.TimeoutError:
-            raise ConnectionFailed(f"no reply in {limit:g} s") from None
-        except (redis.ConnectionError, redis.TimeoutError, OSError) as error:
-            raise ConnectionFailed(str(error)) from None
-
-    async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
-
-    def is_stale(self, connection: Connection) -> bool:
-        reader = getattr(connection, "_reader", None)
-        return reader is None or reader.at_eof() or reader.exception() is not None
-
-    def drop(self, connection: Connection) -> None:
-        # Without waiting, which a task that is cancelled cannot.
-        writer = getattr(connection, "_writer", None)
-        if writer is not None:
-            writer.close()
-            connection._reader = connection._writer = None
-
 
 class Disque:
-    """As `disque.Disque`, with coroutines. Tasks may share it: each call has a connection of its own."""
+    """As `disque.Disque`, with coroutines. Tasks may share it."""
 
     def __init__(
         self,
-        nodes: str | Iterable[str] = "localhost:7711",
+        nodes: str | Iterable[str] | Topology = "localhost:7711",
         *,
         connect_timeout: float = 3.0,
         reply_timeout: float = 5.0,
         rounds: int = 6,
         refresh: float = 10.0,
+        pool_size: int = 8,
+        tls: Tls | None = None,
     ) -> None:
-        """`rounds`: how often all nodes are tried before `Unreachable`. `refresh`: how often they are asked for each other."""
-        self._wire = _Wire(connect_timeout)
-        self._core = Core(self._wire, nodes, reply_timeout, rounds, refresh)
+        """`rounds`: how often all nodes are tried before `Unreachable`. `refresh`: how often they are asked for each other.
 
-    async def _run(self, call: Call[T]) -> T:
-        try:
-            step = next(call)
-            while True:
-                name, *arguments = step
-                try:
-                    outcome = await getattr(self._wire, name)(*arguments)
-                except BaseException as error:
-                    step = call.throw(error)
-                else:
-                    step = call.send(outcome)
-        except StopIteration as end:
-            return end.value  # type: ignore[no-any-return]
+        `pool_size`: concurrent calls are pipelined over this many connections. `tls`: a CA and a client certificate.
+        """
+        self._wire = AsyncWire(connect_timeout)
+        topology = nodes if isinstance(nodes, Topology) else Topology(with_tls(addresses(nodes), tls))
+        self._core = Core(self._wire, topology, reply_timeout, rounds, refresh, pool_size)
+        self._run = self._wire.run
 
     async def add(
         self, queue: str, body: str | bytes, *, timeout: float = 5.0, **options: Unpack[AddOptions]
     ) -> str:
         """Adds a job and returns its ID; see `disque.Disque.add`."""
-        return await self._run(self._core.add(queue, body, timeout, **options))
+        return await self._run(self._core.add(queue, body, timeout, options))
 
     async def fetch(
         self, *queues: str, count: int = 1, timeout: float | None = 5.0, lease: float | None = None
@@ -139,7 +79,10 @@ class Disque:
         return await self._run(self._core.wait(ids, timeout))
 
     async def call(self, queue: str, body: str | bytes, *, timeout: float = 30.0, **options: Unpack[AddOptions]) -> bytes | None:
-        """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if nothing came in time."""
+        """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if nothing came in time.
+
+        Raises `JobFailed` if the job is dead-lettered, expires or is cancelled.
+        """
         return await self._run(self._core.call(queue, body, timeout, options))
 
     async def cancel(self, *ids: str) -> int:
@@ -178,13 +121,110 @@ class Disque:
         """How many jobs of a queue wait on one node."""
         return int(await self._run(self._core.command(["QLEN", queue], repeatable=True)))
 
+    async def add_many(
+        self, queue: str, bodies: Iterable[str | bytes], *, timeout: float = 5.0, **options: Unpack[AddOptions]
+    ) -> list[str]:
+        """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. It takes the options of `add` except `key`."""
+        return await self._run(_features.add_many(self._core, queue, bodies, timeout, options))
+
+    @asynccontextmanager
+    async def prepared(
+        self, queue: str, body: str | bytes, *, check_after: float = 30.0, **options: Unpack[AddOptions]
+    ) -> AsyncIterator[str]:
+        """Adds a job that is queued when the block ends, and cancelled if the block raises. Yields its ID.
+
+        Put a database transaction inside. If the process dies or is interrupted there, a status check appears in
+        `QUEUE.check` after `check_after` seconds, so the transaction must be shorter than that.
+        """
+        id = await self._run(_features.prepare(self._core, queue, body, check_after, options))
+        try:
+            yield id
+        except Exception:
+            await self._run(_features.roll_back(self._core, id))
+            raise
+        await self._run(_features.commit(self._core, id))
+
+    async def set_schedule(
+        self,
+        name: str,
+        queue: str,
+        body: str | bytes,
+        *,
+        cron: str | None = None,
+        every: float | None = None,
+        tz: str | None = None,
+        missed: Missed | None = None,
+        **options: Unpack[AddOptions],
+    ) -> None:
+        """CRON SET: creates or replaces a schedule. Give `cron`, such as `"0 9 * * mon-fri"`, or `every`."""
+        await self._run(_features.set_schedule(self._core, name, queue, body, cron, every, tz, missed, options))
+
+    async def schedule(self, name: str) -> Schedule | None:
+        """CRON GET."""
+        return await self._run(_features.schedule(self._core, name))
+
+    async def schedules(self) -> list[Schedule]:
+        """CRON LIST."""
+        return await self._run(_features.schedules(self._core))
+
+    async def pause_schedule(self, name: str) -> None:
+        """CRON PAUSE."""
+        await self._run(self._core.command(["CRON", "PAUSE", name], repeatable=True))
+
+    async def resume_schedule(self, name: str) -> None:
+        """CRON RESUME."""
+        await self._run(self._core.command(["CRON", "RESUME", name], repeatable=True))
+
+    async def run_schedule(self, name: str) -> str:
+        """CRON RUN: adds the schedule's job now, and returns its ID."""
+        return to_text(await self._run(self._core.command(["CRON", "RUN", name])))
+
+    async def delete_schedule(self, name: str) -> bool:
+        """CRON DEL. Returns whether the schedule existed."""
+        return bool(await self._run(self._core.command(["CRON", "DEL", name], repeatable=True)))
+
+    async def set_policy(self, queue: str, **policy: Unpack[Policy]) -> None:
+        """QCONF SET, for all nodes. A name that ends with `*` is a prefix."""
+        await self._run(_features.set_policy(self._core, queue, policy))
+
+    async def policy(self, queue: str) -> dict[str, str]:
+        """QCONF GET: the values in effect, as the server writes them."""
+        return await self._run(_features.policy(self._core, queue))
+
+    async def delete_policy(self, queue: str, *fields: str) -> int:
+        """QCONF DEL: resets these fields, or all if none is named. Returns how many were set."""
+        return await self._run(_features.delete_policy(self._core, queue, fields))
+
+    async def bind(self, topic: str, queue: str, *, where: str | None = None) -> None:
+        """QBIND: `queue` gets each job that is added to `topic` and whose attributes match `where`."""
+        await self._run(_features.bind(self._core, topic, queue, where))
+
+    async def unbind(self, topic: str, queue: str) -> bool:
+        """QUNBIND. Returns whether the binding existed."""
+        return bool(await self._run(self._core.command(["QUNBIND", topic, queue], repeatable=True)))
+
+    async def bindings(self, topic: str | None = None) -> list[Binding]:
+        """QBINDINGS."""
+        return await self._run(_features.bindings(self._core, topic))
+
+    async def dead_letters(self, queue: str, *, count: int = 100) -> list[DeadLetter]:
+        """The newest jobs that failed in `queue`, from all reachable nodes."""
+        return await self._run(_features.dead_letters(self._core, queue, count))
+
+    async def redrive(self, queue: str, *, find: str | None = None) -> int:
+        """Sends the dead letters of `queue` back to it, and returns their number.
+
+        `find` selects by ID, or by text in the attributes, the last error or the start of the body.
+        """
+        return await self._run(_features.in_state(self._core, "ENQUEUE", queue, "dead", find))
+
     async def command(self, *words: Word) -> Any:
         """Sends any command, once, and returns the reply as the server sends it."""
-        return await self._run(self._core.command(words))
+        return await self._run(self._core.command(words, exclusive=True))
 
     async def close(self) -> None:
         """Closes all connections."""
-        self._core.close()
+        self._core.pool.close()
 
     async def __aenter__(self) -> Disque:
         return self
@@ -205,20 +245,22 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         tasks: int = 100,
         grace: float = 30.0,
         client: Callable[[], Disque] | None = None,
+        time_limit: float | None = None,
+        tls: Tls | None = None,
     ) -> None:
-        """`client`: makes the client, if it needs more options than `nodes`."""
-        super().__init__()
+        """`client`: makes the client, if it needs more options than `nodes` and `tls`. `time_limit`: seconds per job."""
+        super().__init__(time_limit)
+        if client and tls:
+            raise ValueError("give tls to the client that `client` makes")
         self.tasks = tasks
         self.grace = grace
-        self._open = client or (lambda: Disque(nodes))
+        self._open = client or (lambda: Disque(nodes, tls=tls))
         self._stopping = asyncio.Event()
-        self._failure: BaseException | None = None
         _fork.reset_in_child(self)
 
     def _after_fork(self) -> None:
         # The event may be bound to the parent's event loop.
         self._stopping = asyncio.Event()
-        self._failure = None
 
     def stop(self) -> None:
         """Ends `run`."""
@@ -226,95 +268,62 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
 
     async def run(self) -> None:
         """Works until it is stopped, by `stop`, SIGTERM or SIGINT."""
+        await self._work(StopRequests())
+
+    def run_processes(self, processes: int) -> None:
+        """Blocks, and runs the worker in child processes with an event loop each. One that dies is replaced."""
+        self._check()
+        supervise(lambda requests: asyncio.run(self._work(requests)), processes, self._poll)
+
+    def _check(self) -> None:
         self._queues()
+        if self.tasks < 1:
+            raise ValueError("tasks must be at least 1")
+
+    def _poll(self, requests: StopRequests) -> None:
+        requests.check_supervisor()
+        if self._stopping.is_set():
+            requests.stop = True
+
+    async def _work(self, requests: StopRequests) -> None:
+        self._check()
         loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            try:
-                loop.add_signal_handler(number, self.stop)
-                _fork.reset_signal_in_child(number, wakes_loop=True)
-            except (NotImplementedError, RuntimeError, ValueError):
-                pass  # not the main thread, or a system without signals
         async with self._open() as disque:
-            tasks = [asyncio.create_task(self._loop(disque)) for _ in range(self.tasks)]
-            await self._stopping.wait()
-            # Tasks that wait for jobs must have ended, or they would take what is given back.
-            _, late = await asyncio.wait(tasks, timeout=max(self.grace, WAIT + 0.5))
-            for task in late:
-                task.cancel()  # which gives its job back
-            await asyncio.gather(*tasks, return_exceptions=True)
-        if self._failure:
-            raise self._failure
-
-    async def _loop(self, disque: Disque) -> None:
-        queues = self._queues()
-        failures = 0
-        while not self._stopping.is_set():
-            if failures:
-                await asyncio.sleep(next_pause(failures))
-            try:
-                jobs = await disque.fetch(*queues, timeout=WAIT)
-            except AccessDenied as error:
-                self._failure = error
-                return self.stop()
-            except DisqueError as error:
-                log.warning("no jobs can be fetched: %s", error)
-                failures += 1
-                continue
-            if jobs and self._stopping.is_set():
-                await disque.enqueue(*(job.id for job in jobs))
-                return
-            for job in jobs:
-                renewal = asyncio.create_task(_renew(disque, job))
+            with ExitStack() as handlers:
+                for number in requests.signals:
+                    # This fails outside the main thread, and on a system without signals.
+                    with suppress(NotImplementedError, RuntimeError, ValueError):
+                        loop.add_signal_handler(number, requests.on_signal, number)
+                        handlers.callback(loop.remove_signal_handler, number)
+                        _fork.reset_signal_in_child(number, wakes_loop=True)
+                requests.unblock()
+                slots = AsyncSlots(disque._wire, disque._core, self, self._invoke, self._stopping, self.tasks)
+                log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self.by_queue))
                 try:
-                    failures = 0 if await self._do(disque, job) else failures + 1
-                except DisqueError as error:
-                    log.warning("job %s may be delivered again, since its end could not be told: %s", job.id, error)
-                except asyncio.CancelledError:
-                    log.warning("job %s is given back, since its function did not end in time", job.id)
-                    await disque.nack(job.id, token=job.token)
-                    raise
+                    await self._until_drained(slots, requests)
                 finally:
-                    renewal.cancel()
+                    await slots.close()
+        if slots.failure:
+            raise slots.failure
 
-    async def _do(self, disque: Disque, job: Job) -> bool:
-        """Whether the function did it."""
+    async def _until_drained(self, slots: AsyncSlots, requests: StopRequests) -> None:
+        while not requests.stop:
+            await asyncio.sleep(POLL)
+            self._poll(requests)
+        self._stopping.set()
+        until = time.monotonic() + self.grace
+        while not (slots.is_idle() or requests.force) and time.monotonic() < until:
+            await asyncio.sleep(POLL)
+
+    async def _invoke(self, job: Job) -> Outcome:
+        result = None
         try:
             with ExitStack() as stack:
                 for hook in self._around:
                     stack.enter_context(hook(job))
                 result = await _handlers.resolve(self.by_queue[job.queue](job))
-        except TryAgain as again:
-            await disque.nack(job.id, delay=again.delay, reason=str(again) or None, token=job.token)
-            return True
-        except GiveUp as end:
-            log.error("job %s of %s is given up: %s", job.id, job.queue, end)
-            try:
-                await disque.nack(job.id, dead=True, reason=reason(end), token=job.token)
-            except Unsupported:
-                await disque.add(f"{job.queue}.dead", job.body, attributes=job.attributes)
-                await disque.ack(job.id, token=job.token)
-            return True
-        except Exception as error:
-            log.exception("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt)
-            await disque.nack(job.id, reason=reason(error), token=job.token)
-            return False
-        if isinstance(result, (str, bytes)):
-            await disque.complete(job.id, result, token=job.token)
-        else:
-            await disque.ack(job.id, token=job.token)
-        return True
-
-
-async def _renew(disque: Disque, job: Job) -> None:
-    """Renews the lease of a job until it is cancelled."""
-    pause = FIRST_RENEWAL
-    while pause:
-        await asyncio.sleep(pause)
-        try:
-            # Half of the lease is left for tries that fail. A job that is delivered once has none.
-            pause = await disque.working(job.id) / 2
-        except (Cancelled, NoSuchJob, TooLate) as error:
-            return log.warning("the lease of job %s is not renewed any more: %s", job.id, error)
-        except DisqueError as error:
-            log.warning("the lease of job %s could not be renewed: %s", job.id, error)
-            pause = 1.0
+        except (KeyboardInterrupt, GeneratorExit):
+            raise
+        except BaseException as error:
+            return Outcome(error=error)
+        return Outcome(result)

@@ -2,60 +2,65 @@
 
 A message is a job. Countdown and ETA are the job's delay, so that no worker holds tasks for later. The lease of what a worker
 has is renewed by a thread, so there is no visibility time-out to choose: a worker that dies loses its tasks after `retry` seconds.
-
-Bindings live in the processes that declare them. Those of passing queues (replies, events, remote control) are needed by others:
-whoever consumes such a queue says so again and again in the queue `kombu.bindings/EXCHANGE` of every node, where publishers look.
 """
 
 from __future__ import annotations
 
-import logging
-import select
+import re
+import selectors
 import socket
+import sys
 import threading
 import time
-from datetime import datetime, timezone
+from collections.abc import Callable, Iterable
 from queue import Empty
 from typing import Any
 
 import redis
 from kombu.transport import virtual
+from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
 
-from . import _celery_settings, _fork, _urls
-from ._core import ConnectionFailed, Link, _job
+from . import _celery_messages, _celery_settings, _features, _fork, _urls
+from ._celery_bindings import FORGET_AFTER, FRESH, Bindings, Route
+from ._celery_cluster import log, open_client
+from ._celery_fetcher import WAIT, Fetcher
+from ._celery_messages import Message, Revocations
+from ._lease import Lease
+from ._protocol import ConnectionFailed
 from .client import Disque
-from .errors import DisqueError, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
+from .errors import AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, ReplyLost, Unreachable
 from .jobs import Job
 
-log = logging.getLogger("disque.celery")
-
-#: How long a worker waits in one GETJOB, and so how late it notices a queue that is added.
-WAIT_MS = 5000
 #: Most messages that are fetched at once.
 BATCH = 100
-#: How often bindings are told again, and when they count as gone.
-TELL_EVERY = 15.0
-FORGET_AFTER = 45.0
-#: How long a publisher believes what it has read of them.
-FRESH = 1.0
+#: Kombu's `delivery_mode` of a message that need not be stored.
+TRANSIENT = 1
 
-Binding = tuple[str, "str | None", str]
+_to_pattern = TopicExchange(None).key_to_pattern
 
 
 class QoS(virtual.QoS):
     """Messages under way; the server keeps them, so that little is to be done here."""
 
     def ack(self, delivery_tag: str) -> None:
-        self.channel.end(delivery_tag)
+        # Even if the server is not reached, the message must not count against the prefetch limit.
         super().ack(delivery_tag)
+        self.channel.end(delivery_tag)
 
     def reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        super().ack(delivery_tag)
         if requeue:
             self.channel.give_back(delivery_tag, failed=True)
         else:
             self.channel.end(delivery_tag)
-        super().ack(delivery_tag)
+
+    def restore_unacked(self) -> list[Any]:
+        self._flush()
+        ids = list(self._delivered)
+        self._delivered.clear()
+        self.channel.put_back(ids)
+        return []
 
 
 class Channel(virtual.Channel):
@@ -65,255 +70,255 @@ class Channel(virtual.Channel):
     supports_fanout = True
     body_encoding = None
 
-    #: Options: after how many seconds a dead worker's tasks go to another, how long a message lives at most, and how many nodes
-    #: keep it.
+    #: Options: after how many seconds a dead worker's tasks go to another, how long a message lives at most, how many nodes
+    #: keep it, and what the names of all queues begin with.
     retry: float = 60
     ttl: float = 30 * 86_400
     replicate: int | None = None
-    from_transport_options = (*virtual.Channel.from_transport_options, "retry", "ttl", "replicate")
+    global_keyprefix = ""
+    from_transport_options = (*virtual.Channel.from_transport_options, "retry", "ttl", "replicate", "global_keyprefix")
 
     def __init__(self, connection: Transport, **options: Any) -> None:
         super().__init__(connection, **options)
+        # Celery acknowledges running tasks on their channel even after it has closed, when `connection` is gone.
         self.disque = connection.disque
-        self.passing: set[str] = set()
+        self.leases = connection.leases
+        self.prefix = self.global_keyprefix or ""
+        self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
+        self.revocations = Revocations(self.disque, self.prefix, self.ttl)
         self.unacked_queues: set[str] = set()
-        self.link: Link | None = None
-        self.first = 0
 
     # --- publishing -------------------------------------------------------------------------------------------------
 
-    def _put(self, queue: str, message: dict[str, Any], **_: Any) -> None:
-        headers = message.get("headers") or {}
+    def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
+        self._inplace_augment_message(message, exchange, routing_key)
+        if not exchange:
+            return self._put(routing_key, message)
+        if exchange.endswith(".pidbox") and not exchange.startswith("reply."):
+            self.revocations.record(message)
+        kind = self.typeof(exchange).type
+        queues = self._route(exchange, routing_key, 0 if kind == "fanout" else FRESH)
+        # Events are frequent and often have no listener, so they do not look again.
+        if not queues and (kind != "topic" or message["properties"].get("delivery_mode") != TRANSIENT):
+            queues = self._route(exchange, routing_key, 0)
+        if not queues and self.deadletter_queue:
+            queues = {self.deadletter_queue: None}
+        if not queues and "task" in (headers := message.get("headers") or {}):
+            text = "task %s[%s] is dropped: no queue is bound to exchange %r for routing key %r"
+            log.warning(text, headers["task"], headers.get("id"), exchange, routing_key)
+        for queue, ttl in queues.items():
+            self._put(queue, message, ttl=ttl)
+
+    def _put(self, queue: str, message: Message, ttl: float | None = None, **_: Any) -> None:
+        """`ttl` is that of a transient queue. Its messages have one copy, and expire before they could be delivered again."""
+        retry, replicate = (ttl + 1, 1) if ttl else (self.retry, self.replicate)
         expiration = message["properties"].get("expiration")
-        ttl = float(expiration) / 1000 if expiration else self.ttl
+        # A task that has expired must still reach a worker, which marks it as revoked.
+        if expiration and not _celery_messages.is_task(message):
+            ttl = float(expiration) / 1000
+        delay = _celery_messages.seconds_until_eta(message)
         self.disque.add(
-            queue,
+            self.prefix + queue,
             json.dumps(message),
             # 0 is served first, as with Redis.
             priority=-self._get_message_priority(message) or None,
-            delay=_seconds_until(headers.get("eta")),
-            retry=self.retry,
-            ttl=max(ttl, 1) + (_seconds_until(headers.get("eta")) or 0),
-            replicate=self.replicate,
+            delay=delay,
+            retry=retry,
+            ttl=max(self.ttl if ttl is None else ttl, 1) + (delay or 0),
+            replicate=replicate,
         )
-
-    def _put_fanout(self, exchange: str, message: dict[str, Any], routing_key: str, **_: Any) -> None:
-        for queue in {queue for _, _, queue in self.get_table(exchange)}:
-            self.disque.add(queue, json.dumps(message), ttl=FORGET_AFTER, retry=0, replicate=1)
 
     # --- bindings ---------------------------------------------------------------------------------------------------
 
-    def _new_queue(self, queue: str, auto_delete: bool = False, durable: bool = True, **_: Any) -> None:
+    def prepare_queue_arguments(self, arguments: Any, expires: float | None = None, message_ttl: float | None = None, **_: Any) -> Any:
+        return {**arguments, "x-disque-ttl": expires or message_ttl} if expires or message_ttl else arguments
+
+    def _new_queue(self, queue: str, auto_delete: bool = False, durable: bool = True, arguments: Any = None, **options: Any) -> None:
         if auto_delete or not durable:
-            self.passing.add(queue)
+            ttl = (arguments or {}).get("x-disque-ttl")
+            self.connection.transient[queue] = ttl and max(ttl, FORGET_AFTER)
+
+    def _binding(self, exchange: str, routing_key: str, queue: str) -> Route:
+        return Route(exchange, self.typeof(exchange).type, routing_key or "", queue, self.connection.transient.get(queue))
 
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
-        if queue in self.passing:
-            self.connection.bindings.tell(exchange, (routing_key, pattern, queue))
+        route = self._binding(exchange, routing_key, queue)
+        try:
+            if queue in self.connection.transient:
+                self.connection.bindings.add_transient(route)
+                self.connection.need_threads()
+            else:
+                self.connection.bindings.add_durable(route)
+        except BaseException:
+            # Otherwise Kombu would skip the next attempt.
+            super().queue_unbind(queue, exchange, routing_key)
+            raise
 
-    def get_table(self, exchange: str) -> list[Binding]:
-        table: list[Binding] = super().get_table(exchange)
-        if self.state.exchanges[exchange]["type"] != "direct":
-            table = list({*map(tuple, table), *self.connection.bindings.of(exchange, FRESH)})
-        return table
+    def queue_unbind(self, queue: str, exchange: str | None = None, routing_key: str = "", *arguments: Any, **options: Any) -> None:
+        exchange = exchange or "amq.direct"
+        super().queue_unbind(queue, exchange, routing_key, *arguments, **options)
+        self.connection.bindings.remove(self._binding(exchange, routing_key, queue))
 
-    def _lookup(self, exchange: str, routing_key: str, default: str | None = None) -> list[str]:
-        queues = list(super()._lookup(exchange, routing_key, default))
-        if queues or not exchange:
-            return queues
-        # A reply: whoever waits for it has just said so.
-        return list({queue for key, _, queue in self.connection.bindings.of(exchange, 0) if key == routing_key})
+    def _route(self, exchange: str, routing_key: str, max_age: float) -> dict[str, float | None]:
+        """The queues that get a message, each with its TTL. The publisher need not have declared the exchange."""
+        local = [self._binding(exchange, key, queue) for key, _, queue in self.state.exchanges.get(exchange, {}).get("table", [])]
+        is_fanout = self.typeof(exchange).type == "fanout"
+        return {
+            route.queue: route.ttl
+            for route in (*local, *self.connection.bindings.of(exchange, max_age))
+            if is_fanout or _matches(route, routing_key or "")
+        }
 
-    def _delete(self, queue: str, *_: Any, **__: Any) -> None:
-        if queue in self.passing:
-            self.connection.bindings.forget(queue)
-            self.passing.discard(queue)
-        self._purge(queue)
+    def _delete(self, queue: str, exchange: str, routing_key: str, *_: Any, **__: Any) -> None:
+        self.connection.bindings.remove(self._binding(exchange, routing_key, queue))
+        table = self.state.exchanges.get(exchange, {}).get("table", [])
+        table[:] = [row for row in table if (row[0], row[2]) != (routing_key, queue)]
+        # The messages of a transient queue expire, so it is not worth a scan of all nodes.
+        self._discard_waiting(queue) if self.connection.transient.get(queue) else self._purge(queue)
+
+    def queue_delete(self, queue: str, *arguments: Any, **options: Any) -> None:
+        super().queue_delete(queue, *arguments, **options)
+        if queue not in self.state.queue_index:
+            self.connection.transient.pop(queue, None)
 
     # --- consuming --------------------------------------------------------------------------------------------------
 
     def basic_consume(self, queue: str, no_ack: bool, *arguments: Any, **options: Any) -> Any:
-        if no_ack:
-            self.unacked_queues.add(queue)
+        self.unacked_queues.add(queue) if no_ack else self.unacked_queues.discard(queue)
         return super().basic_consume(queue, no_ack, *arguments, **options)
 
-    def _message(self, job: Job) -> tuple[dict[str, Any], str]:
-        """The message of a job, and its queue."""
-        message = json.loads(job.body)
-        queue = job.queue
-        message["properties"]["delivery_tag"] = job.id
-        if job.attempt > 1:
-            message["properties"].setdefault("delivery_info", {})["redelivered"] = True
-        if queue in self.unacked_queues:
-            self.disque.ack(job.id)
-        else:
-            self.connection.leases.hold(job.id, self.retry)
-        return message, queue
+    def basic_cancel(self, consumer_tag: str) -> None:
+        if consumer_tag in self._consumers:
+            super().basic_cancel(consumer_tag)
+            self.put_back(self.fetcher.cancel())
 
-    def _get(self, queue: str, timeout: float | None = None) -> dict[str, Any]:
-        for job in self.disque.fetch(queue, timeout=0):
-            return self._message(job)[0]
+    def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
+        message = super().basic_get(queue, no_ack, **options)
+        if message is not None and no_ack:
+            self.end(message.delivery_tag)
+        return message
+
+    def _admit(self, job: Job) -> bool:
+        """Renewal starts at once, because the task before this one may block the event loop."""
+        # If a lease ran out while this worker had the task, one acknowledgement settles both deliveries.
+        if lease := self.leases.held.get(job.id):
+            lease.redelivered(job)
+            return False
+        self.leases.hold(job, self.retry)
+        self.connection.need_threads()
+        return True
+
+    def _accept(self, job: Job, no_ack: bool = False) -> Message | None:
+        """The message of a job. A job that has none becomes a dead letter."""
+        try:
+            message = _celery_messages.decode(job)
+            if message["properties"].get("body_encoding"):
+                self.Message(message, channel=self)
+        except Exception as error:
+            log.error("job %s of %s is dead-lettered: %s", job.id, job.queue, error)
+            self.leases.release([job.id])
+            self.disque.nack(job.id, dead=True, reason=str(error))
+            return None
+        if no_ack:
+            self.end(job.id)
+        self.revocations.apply(job, message)
+        return message
+
+    def _get(self, queue: str, timeout: float | None = None) -> Message:
+        while jobs := self.disque.fetch(self.prefix + queue, timeout=0):
+            if self._admit(jobs[0]) and (message := self._accept(jobs[0])):
+                return message
         raise Empty
 
-    def ask(self, most: int) -> int | None:
-        """Waits for up to `most` messages, if any may come; the socket on which they will."""
-        if self.link is None:
-            room = self.qos.can_consume_max_estimate() if self.qos.can_consume() else 0
-            if room == 0 or not self._active_queues:
-                return None
-            names = list(dict.fromkeys(self._active_queues))
-            # The server takes the first queue that has a job: each queue is the first in turn.
-            self.first = (self.first + 1) % len(names)
-            names = names[self.first :] + names[: self.first]
-            link = self.disque._run(self.disque._core._link())
-            count = min(room or most, most)
-            link.connection.send_command("GETJOB", "TIMEOUT", WAIT_MS, "COUNT", count, "WITHCOUNTERS", "FROM", *names)
-            self.link = link
-        return self.link.connection._sock.fileno()
+    def ask(self, most: int) -> None:
+        """Requests up to `most` messages, unless a request is open or the prefetch limit is reached."""
+        if self._active_queues and not self.fetcher.is_waiting() and not self.fetcher.jobs and self.qos.can_consume():
+            room = self.qos.can_consume_max_estimate()
+            self.fetcher.ask([self.prefix + queue for queue in dict.fromkeys(self._active_queues)], min(room or most, most))
 
-    def take(self) -> int:
-        """Hands over what has come; how many messages."""
-        link, self.link = self.link, None
-        if link is None:
-            return 0
-        try:
-            rows = link.connection.read_response()
-        except redis.ResponseError as error:
-            link.connection.disconnect()
-            # As LEAVING or LOADING: the next connection is to another node.
-            raise ConnectionFailed(str(error)) from None
-        except (redis.RedisError, OSError) as error:
-            link.connection.disconnect()
-            raise ConnectionFailed(str(error)) from None
-        self.disque._core._give_back(link)
-        jobs = [_job(row) for row in rows or []]
-        for job in jobs:
-            self.connection._deliver(*self._message(job))
-        return len(jobs)
+    def deliver(self) -> int:
+        """Hands the fetched messages to their consumers; how many."""
+        count = 0
+        while self.fetcher.jobs:
+            job = self.fetcher.jobs.popleft()
+            queue = job.queue.removeprefix(self.prefix)
+            if message := self._accept(job, queue in self.unacked_queues):
+                self.connection._deliver(message, queue)
+                count += 1
+        return count
 
     def end(self, id: str) -> None:
         """A message is done."""
-        self.connection.leases.drop(id)
+        self.leases.held.pop(id, None)
         self.disque.ack(id)
 
-    def give_back(self, id: str, *, failed: bool) -> None:
-        """A message is for somebody else. One that did not fail does not count as a try."""
-        self.connection.leases.drop(id)
-        self.disque.nack(id) if failed else self.disque.enqueue(id)
+    def give_back(self, *ids: str, failed: bool) -> None:
+        """Messages are for somebody else. One that did not fail does not count as a try."""
+        self.leases.release(ids)
+        self.disque.nack(*ids) if failed else self.disque.enqueue(*ids)
+
+    def put_back(self, ids: list[str]) -> None:
+        """`give_back` while closing, which must not fail."""
+        try:
+            self.give_back(*ids, failed=False)
+        except DisqueError as error:
+            log.warning("%d messages wait for their retry time: %s", len(ids), error)
 
     def _restore(self, message: Any) -> None:
         self.give_back(message.delivery_tag, failed=False)
 
-    def _restore_at_beginning(self, message: Any) -> None:
-        self._restore(message)
-
     def _size(self, queue: str) -> int:
-        return self.disque.length(queue)
+        return self.disque.length(self.prefix + queue)
 
     def _purge(self, queue: str) -> int:
-        """Ends what waits; what is delayed stays."""
+        """Ends the messages that no worker has, on all nodes."""
+        # These names would be patterns to CANCEL.
+        if not queue.endswith("*"):
+            calls = (_features.in_state(self.disque._core, "CANCEL", self.prefix + queue, state) for state in ("delayed", "retrying", "waiting"))
+            try:
+                return sum(map(self.disque._run, calls))
+            except AccessDenied as error:
+                log.warning("delayed messages of %s are not purged: %s", queue, error)
+        return self._discard_waiting(queue)
+
+    def _discard_waiting(self, queue: str) -> int:
         count = 0
-        while jobs := self.disque.fetch(queue, count=1000, timeout=0):
+        while jobs := self.disque.fetch(self.prefix + queue, count=1000, timeout=0):
             count += self.disque.ack(*(job.id for job in jobs))
         return count
 
     def close(self) -> None:
-        link, self.link = self.link, None
-        if link is not None:
-            # Jobs that the server has not sent yet go back to their queues by themselves.
-            try:
-                if select.select([link.connection._sock], [], [], 0)[0]:
-                    jobs = [_job(row) for row in link.connection.read_response() or []]
-                    self.disque.enqueue(*(job.id for job in jobs))
-            except (redis.RedisError, OSError, ValueError, DisqueError) as error:
-                log.debug("what has just come is left to its lease: %s", error)
-            link.connection.disconnect()
+        self.put_back(self.fetcher.cancel())
         super().close()
 
 
 class Leases:
     """Renews the leases of messages under way, on a thread: a task may keep its process busy for long."""
 
-    def __init__(self, transport: Transport) -> None:
-        self.transport = transport
-        self.due: dict[str, tuple[float, float]] = {}
+    def __init__(self) -> None:
+        self.held: dict[str, Lease] = {}
+        #: Held during a renewal.
+        self._lock = threading.Lock()
 
-    def hold(self, id: str, retry: float) -> None:
-        self.due[id] = (time.monotonic() + retry / 3, retry / 3)
-        self.transport.need_thread()
+    def after_fork(self) -> None:
+        self.held, self._lock = {}, threading.Lock()
 
-    def drop(self, id: str) -> None:
-        self.due.pop(id, None)
+    def hold(self, job: Job, retry: float) -> None:
+        # The publisher's `retry` counts, and may be shorter. The first renewal reports it.
+        self.held[job.id] = Lease(job, min(retry / 3, 5))
 
-    def renew(self) -> None:
-        now = time.monotonic()
-        for id, (due, pause) in list(self.due.items()):
-            if due <= now:
-                try:
-                    self.transport.disque.working(id)
-                except Refused as error:
-                    # One task that was cancelled must not cost all others their leases.
-                    log.warning("the lease of task %s was not renewed: %s", id, error)
-                if id in self.due:
-                    self.due[id] = (now + pause, pause)
+    def release(self, ids: Iterable[str]) -> None:
+        """Waits for a renewal in progress, which would take a job out of its queue again."""
+        for id in ids:
+            with self._lock:
+                self.held.pop(id, None)
 
-
-class Bindings:
-    """Bindings of passing queues, which other processes must know."""
-
-    def __init__(self, transport: Transport) -> None:
-        self.transport = transport
-        self.told: dict[tuple[str, Binding], list[str]] = {}
-        self.read: dict[str, tuple[float, set[Binding]]] = {}
-        self.next = 0.0
-
-    def tell(self, exchange: str, binding: Binding) -> None:
-        self._tell(exchange, binding)
-        self.transport.need_thread()
-
-    def _tell(self, exchange: str, binding: Binding) -> None:
-        body = json.dumps([time.time(), *binding])
-        before = self.told.pop((exchange, binding), [])
-        ids = []
-        for node in self._nodes():
-            try:
-                ids.append(node.add(_place(exchange), body, ttl=FORGET_AFTER, retry=0, replicate=1))
-                if before:
-                    node.delete(*before)
-            finally:
-                node.close()
-        self.told[exchange, binding] = ids
-
-    def _nodes(self) -> list[Disque]:
-        """A client for each node, which goes to no other."""
-        core = self.transport.disque._core
-        known = [node.address for node in core.known if node.priority < 100] or core.seeds[:1]
-        return [Disque([address], rounds=1) for address in known]
-
-    def tell_again(self) -> None:
-        if time.monotonic() < self.next:
-            return
-        self.next = time.monotonic() + TELL_EVERY
-        for exchange, binding in list(self.told):
-            self._tell(exchange, binding)
-
-    def forget(self, queue: str) -> None:
-        for key in [key for key in self.told if key[1][2] == queue]:
-            ids = self.told.pop(key, [])
-            for node in self._nodes():
-                with node:
-                    node.delete(*ids)
-
-    def of(self, exchange: str, max_age: float) -> set[Binding]:
-        """What others have told lately."""
-        at, bindings = self.read.get(exchange, (0.0, set()))
-        now = time.monotonic()
-        if now - at > max_age:
-            rows = self.transport.disque.command("QPEEK", _place(exchange), 1000) or []
-            told = [json.loads(body) for _, _, body in rows]
-            bindings = {(key, pattern, queue) for _, key, pattern, queue in told}
-            self.read[exchange] = (now, bindings)
-        return bindings
+    def renew(self, disque: Disque) -> None:
+        for id, lease in list(self.held.items()):
+            if lease.due <= time.monotonic():
+                with self._lock:
+                    if id in self.held:
+                        disque._run(lease.renew(disque._core))
 
 
 class Transport(virtual.Transport):
@@ -330,10 +335,10 @@ class Transport(virtual.Transport):
         asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
     )
 
+    #: What Celery's retry settings apply to. As with Redis, a task whose reply was lost may then be sent twice.
+    recoverable_connection_errors = (ConnectionFailed, Unreachable, ReplyLost, Leaving, Loading)
     #: Whatever ends a consumer, which then connects again.
-    connection_errors = (*virtual.Transport.connection_errors, ConnectionFailed, Unreachable, ReplyLost, redis.RedisError, OSError)
-    #: What publishing may repeat by itself. A lost reply is not among them: the task may have been sent.
-    recoverable_connection_errors = (ConnectionFailed, Unreachable)
+    connection_errors = (*virtual.Transport.connection_errors, *recoverable_connection_errors, redis.RedisError, OSError)
     channel_errors = (*virtual.Transport.channel_errors, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused)
     recoverable_channel_errors = ()
 
@@ -342,32 +347,41 @@ class Transport(virtual.Transport):
         self.url = client.hostname or "localhost"
         self._seeds = _celery_settings.broker_seeds(client)
         _celery_settings.redact_broker_info(client)
-        self.disque = Disque(self._seeds, rounds=2)
-        self.leases = Leases(self)
-        self.bindings = Bindings(self)
+        _celery_settings.keep_urls_whole_on_failover(client)
+        self.disque = open_client(self._seeds)
+        self.leases = Leases()
+        self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "", _to_pattern)
+        #: The declared queues that disappear with their consumer, each with the TTL of its messages if it has one.
+        self.transient: dict[str, float | None] = {}
         self._closed = threading.Event()
-        self._thread: threading.Thread | None = None
+        self._threads: list[threading.Thread] = []
+        self._loop: Any = None
+        self._timer: Any = None
         _fork.reset_in_child(self)
+        _extend_worker()
 
     def _after_fork(self) -> None:
         # The event contains a lock, which the lease thread may have held at the fork.
         was_closed, self._closed = self._closed.is_set(), threading.Event()
         if was_closed:
             self._closed.set()
-        self._thread = None
+        self._threads = []
+        self._loop = self._timer = None
         # The parent's messages and binding records must not be renewed, requeued or deleted from here.
-        self.leases.due.clear()
-        self.bindings.told = {key: [] for key in self.bindings.told}
+        self.leases.after_fork()
+        self.bindings.after_fork()
         for channel in self.channels:
-            channel.link = None
+            channel.fetcher.after_fork()
             if channel._qos is not None:
                 channel._qos._delivered.clear()
                 channel._qos._dirty.clear()
 
     def establish_connection(self) -> Any:
-        self._closed.clear()
-        self.disque = Disque(self._seeds, rounds=2)
-        self.disque.command("PING")
+        if self._closed.is_set():
+            self._closed, self._threads = threading.Event(), []
+            self.disque = self.bindings.disque = open_client(self._seeds)
+        _celery_settings.warn_of_database_number(self.client.hostname or "", "broker_transport_options")
+        self.disque._run(self.disque._core.command(["PING"], repeatable=True))
         return super().establish_connection()
 
     def verify_connection(self, connection: Any) -> bool:
@@ -381,67 +395,94 @@ class Transport(virtual.Transport):
         return redis.__version__
 
     def close_connection(self, connection: Any) -> None:
-        super().close_connection(connection)
-        self._closed.set()
-        self.disque.close()
+        try:
+            super().close_connection(connection)
+        finally:
+            self._leave_event_loop()
+            self._closed.set()
+            self.disque.close()
 
-    def need_thread(self) -> None:
-        if self._thread is None or not self._thread.is_alive():
-            self._thread = threading.Thread(target=self._keep, name="disque-leases", daemon=True)
-            self._thread.start()
-
-    def _keep(self) -> None:
-        while not self._closed.wait(0.5):
-            try:
-                self.leases.renew()
-                self.bindings.tell_again()
-            except DisqueError as error:
-                log.warning("leases cannot be renewed at the moment: %s", error)
-
-    def _waiting(self, most: int) -> dict[int, Channel]:
-        asked = ((channel.ask(most), channel) for channel in list(self.channels))
-        return {fd: channel for fd, channel in asked if fd is not None}
+    def need_threads(self) -> None:
+        """Announcements have their own thread, since they also wait for nodes that do not answer."""
+        if not self._threads:
+            for name, work in (("leases", lambda: self.leases.renew(self.disque)), ("bindings", self.bindings.announce_if_due)):
+                self._threads.append(threading.Thread(target=_repeat, args=(work, self._closed), name=f"disque-{name}", daemon=True))
+                self._threads[-1].start()
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
-        until = None if timeout is None else time.monotonic() + timeout
+        until = time.monotonic() + (float("inf") if timeout is None else timeout)
         while True:
-            # Callers count on one message for each call, as with Redis.
-            waiting = self._waiting(1)
-            left = WAIT_MS / 1000 if until is None else max(0.0, until - time.monotonic())
-            ready = select.select(list(waiting), [], [], left)[0]
-            if sum(waiting[fd].take() for fd in ready):
+            # `select` cannot take descriptors above 1023.
+            with selectors.DefaultSelector() as selector:
+                for channel in list(self.channels):
+                    # Callers count on one message for each call, as with Redis.
+                    channel.ask(1)
+                    if channel.fetcher.descriptor is not None:
+                        selector.register(channel.fetcher.descriptor, selectors.EVENT_READ, channel)
+                has_jobs = any(channel.fetcher.jobs for channel in self.channels)
+                ready = selector.select(0 if has_jobs else max(0, min(WAIT, until - time.monotonic())))
+            for key, _ in ready:
+                key.data.fetcher.read()
+            if sum(channel.deliver() for channel in list(self.channels)):
                 return
-            if until is not None and time.monotonic() >= until:
+            if time.monotonic() >= until:
                 raise socket.timeout()
 
     def register_with_event_loop(self, connection: Any, loop: Any) -> None:
-        known: dict[int, Channel] = {}
+        self._leave_event_loop()
+        self._loop = loop
+        loop.on_tick.add(self._on_tick)
+        # The loop must wake up to notice a node that does not answer.
+        self._timer = loop.call_repeatedly(WAIT, lambda: None)
 
-        def take(fd: int) -> None:
-            # Some loops tell of a socket once more when it has been read.
-            if (channel := known.get(fd)) and channel.link and select.select([fd], [], [], 0)[0]:
-                channel.take()
+    def _leave_event_loop(self) -> None:
+        if self._loop:
+            for channel in self.channels:
+                self.unwatch(channel.fetcher.descriptor)
+            self._loop.on_tick.discard(self._on_tick)
+            self._timer.cancel()
+            self._loop = self._timer = None
 
-        def before_waiting() -> None:
-            waiting = self._waiting(BATCH)
-            for fd in [fd for fd in known if fd not in waiting]:
-                loop.remove_reader(fd)
-                del known[fd]
-            for fd, channel in waiting.items():
-                if known.get(fd) is not channel:
-                    known[fd] = channel
-                    loop.add_reader(fd, take, fd)
+    def unwatch(self, descriptor: int | None) -> None:
+        reader = self._loop and self._loop.readers.get(descriptor)
+        if reader and reader[0] == self._on_readable:
+            self._loop.remove_reader(descriptor)
 
-        loop.on_tick.add(before_waiting)
+    def _on_tick(self) -> None:
+        for channel in list(self.channels):
+            channel.ask(BATCH)
+            # A reply that was read at its deadline has no event.
+            while channel.fetcher.jobs:
+                channel.deliver()
+                channel.ask(BATCH)
+            descriptor = channel.fetcher.descriptor
+            if self._loop and descriptor is not None and self._loop.readers.get(descriptor) != (self._on_readable, (channel,)):
+                self._loop.add_reader(descriptor, self._on_readable, channel)
+
+    def _on_readable(self, channel: Channel) -> None:
+        channel.fetcher.read()
+        channel.deliver()
 
 
-def _place(exchange: str) -> str:
-    return f"kombu.bindings/{exchange}"
+def _extend_worker() -> None:
+    """Does nothing in a process that has not loaded Celery's worker."""
+    if mingle := getattr(sys.modules.get("celery.worker.consumer.mingle"), "Mingle", None):
+        from . import _celery_scheduled
+
+        _celery_scheduled.install()
+        # With mingle, a starting worker learns the revoked tasks from the others. Celery allows it by the name of the driver.
+        mingle.compatible_transports = {*mingle.compatible_transports, Transport.driver_type}
 
 
-def _seconds_until(eta: str | None) -> float | None:
-    if not eta:
-        return None
-    at = datetime.fromisoformat(eta.replace("Z", "+00:00"))
-    left = (at if at.tzinfo else at.replace(tzinfo=timezone.utc)).timestamp() - time.time()
-    return left if left > 0.001 else None
+def _matches(route: Route, routing_key: str) -> bool:
+    if route.type == "topic":
+        return bool(re.match(_to_pattern(route.key), routing_key))
+    return route.type == "fanout" or route.key == routing_key
+
+
+def _repeat(work: Callable[[], None], closed: threading.Event) -> None:
+    while not closed.wait(0.2):
+        try:
+            work()
+        except DisqueError as error:
+            log.warning("%s", error)

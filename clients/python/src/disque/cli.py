@@ -14,12 +14,18 @@ from .errors import DisqueError
 from .worker import Worker
 
 
+def _positive(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError("must be a whole number, at least 1")
+    return int(text)
+
+
 def main(arguments: list[str] | None = None) -> int:
     """The command."""
     parser = argparse.ArgumentParser(prog="disque-worker", description="Runs a worker until SIGTERM or Ctrl-C.")
     parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker")
-    parser.add_argument("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
-    parser.add_argument("--threads", type=int, metavar="N", help="threads of each, instead of what the worker says")
+    parser.add_argument("--processes", type=_positive, default=1, metavar="N", help="how many processes (1)")
+    parser.add_argument("--threads", "--tasks", type=_positive, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
     options = parser.parse_args(arguments)
     logging.basicConfig(
@@ -38,7 +44,11 @@ def main(arguments: list[str] | None = None) -> int:
         parser.error(f"{module} has no {name or 'worker'}")
     try:
         if isinstance(worker, disque_asyncio.Worker):
-            asyncio.run(worker.run())
+            worker.tasks = options.threads or worker.tasks
+            if options.processes > 1:
+                worker.run_processes(options.processes)
+            else:
+                asyncio.run(worker.run())
         elif isinstance(worker, Worker):
             worker.threads = options.threads or worker.threads
             worker.run(processes=options.processes)

@@ -2,76 +2,22 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
-import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
-
-from ._core import AddOptions, Address, Call, ConnectionFailed, Core, Word
+from . import _features
+from ._core import AddOptions, Core
+from ._nodes import Tls, Topology, addresses, with_tls
+from ._protocol import Word, to_text
+from ._wire import BlockingWire
 from .jobs import End, Job
+from .records import Binding, DeadLetter, Missed, Policy, Schedule
 
 if TYPE_CHECKING:
     # In `typing` since Python 3.11.
     from typing_extensions import Unpack
-
-T = TypeVar("T")
-
-
-class _Wire:
-    """Connections of redis-py, which are told not to repeat anything."""
-
-    def __init__(self, connect_timeout: float, reply_timeout: float) -> None:
-        self.connect_timeout = connect_timeout
-        self.reply_timeout = reply_timeout
-
-    def open(self, address: Address) -> redis.Connection:
-        kind = redis.SSLConnection if address.tls else redis.Connection
-        connection = kind(
-            host=address.host,
-            port=address.port,
-            username=address.username,
-            password=address.password,
-            socket_connect_timeout=self.connect_timeout,
-            socket_timeout=self.reply_timeout,
-            retry=Retry(NoBackoff(), 0),
-            protocol=2,
-            **address.tls_arguments(),
-        )
-        try:
-            connection.connect()  # type: ignore[no-untyped-call]
-        except (redis.AuthenticationError, redis.ResponseError):
-            raise
-        except (redis.RedisError, OSError) as error:
-            raise ConnectionFailed(str(error)) from None
-        return connection
-
-    def ask(self, connection: redis.Connection, words: Sequence[Word], limit: float) -> Any:
-        try:
-            connection.send_command(*words)  # type: ignore[no-untyped-call]
-            if not connection.can_read(timeout=limit):
-                raise ConnectionFailed(f"no reply in {limit:g} s")
-            return connection.read_response()
-        except (redis.BusyLoadingError, redis.AuthenticationError):
-            raise
-        except (redis.ConnectionError, redis.TimeoutError, OSError) as error:
-            raise ConnectionFailed(str(error)) from None
-
-    def sleep(self, seconds: float) -> None:
-        time.sleep(seconds)
-
-    def is_stale(self, connection: redis.Connection) -> bool:
-        # Nothing was asked, so what can be read is the end.
-        try:
-            return bool(connection.can_read(timeout=0))
-        except (redis.RedisError, OSError):
-            return True
-
-    def drop(self, connection: redis.Connection) -> None:
-        connection.disconnect()  # type: ignore[no-untyped-call]
 
 
 class Disque:
@@ -80,36 +26,29 @@ class Disque:
     >>> disque = Disque("queue-1:7711,queue-2:7711")
     >>> disque.add("emails", "welcome alice", delay=60)
 
-    It talks to the node that serves best and finds another when that one dies or leaves. Threads may share it: each call has a
-    connection of its own. Durations are seconds. `add` never sends a job twice.
+    It talks to the node that serves best and finds another when that one dies or leaves. Threads may share it.
+    Durations are seconds. `add` never sends a job twice.
     """
 
     def __init__(
         self,
-        nodes: str | Iterable[str] = "localhost:7711",
+        nodes: str | Iterable[str] | Topology = "localhost:7711",
         *,
         connect_timeout: float = 3.0,
         reply_timeout: float = 5.0,
         rounds: int = 6,
         refresh: float = 10.0,
+        pool_size: int = 8,
+        tls: Tls | None = None,
     ) -> None:
-        """`rounds`: how often all nodes are tried before `Unreachable`. `refresh`: how often they are asked for each other."""
-        self._wire = _Wire(connect_timeout, reply_timeout)
-        self._core = Core(self._wire, nodes, reply_timeout, rounds, refresh)
+        """`rounds`: how often all nodes are tried before `Unreachable`. `refresh`: how often they are asked for each other.
 
-    def _run(self, call: Call[T]) -> T:
-        try:
-            step = next(call)
-            while True:
-                name, *arguments = step
-                try:
-                    outcome = getattr(self._wire, name)(*arguments)
-                except BaseException as error:
-                    step = call.throw(error)
-                else:
-                    step = call.send(outcome)
-        except StopIteration as end:
-            return end.value  # type: ignore[no-any-return]
+        `pool_size`: concurrent calls are pipelined over this many connections. `tls`: a CA and a client certificate.
+        """
+        self._wire = BlockingWire(connect_timeout, reply_timeout)
+        topology = nodes if isinstance(nodes, Topology) else Topology(with_tls(addresses(nodes), tls))
+        self._core = Core(self._wire, topology, reply_timeout, rounds, refresh, pool_size)
+        self._run = self._wire.run
 
     def add(
         self, queue: str, body: str | bytes, *, timeout: float = 5.0, **options: Unpack[AddOptions]
@@ -128,7 +67,7 @@ class Disque:
 
         After `ReplyLost` nobody knows whether the job was added. A job with a key is sent again instead.
         """
-        return self._run(self._core.add(queue, body, timeout, **options))
+        return self._run(self._core.add(queue, body, timeout, options))
 
     def fetch(
         self, *queues: str, count: int = 1, timeout: float | None = 5.0, lease: float | None = None
@@ -152,7 +91,10 @@ class Disque:
         return self._run(self._core.wait(ids, timeout))
 
     def call(self, queue: str, body: str | bytes, *, timeout: float = 30.0, **options: Unpack[AddOptions]) -> bytes | None:
-        """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if nothing came in time."""
+        """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if nothing came in time.
+
+        Raises `JobFailed` if the job is dead-lettered, expires or is cancelled.
+        """
         return self._run(self._core.call(queue, body, timeout, options))
 
     def cancel(self, *ids: str) -> int:
@@ -194,13 +136,110 @@ class Disque:
         """How many jobs of a queue wait on one node."""
         return int(self._run(self._core.command(["QLEN", queue], repeatable=True)))
 
+    def add_many(
+        self, queue: str, bodies: Iterable[str | bytes], *, timeout: float = 5.0, **options: Unpack[AddOptions]
+    ) -> list[str]:
+        """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. It takes the options of `add` except `key`."""
+        return self._run(_features.add_many(self._core, queue, bodies, timeout, options))
+
+    @contextmanager
+    def prepared(
+        self, queue: str, body: str | bytes, *, check_after: float = 30.0, **options: Unpack[AddOptions]
+    ) -> Iterator[str]:
+        """Adds a job that is queued when the block ends, and cancelled if the block raises. Yields its ID.
+
+        Put a database transaction inside. If the process dies or is interrupted there, a status check appears in
+        `QUEUE.check` after `check_after` seconds, so the transaction must be shorter than that.
+        """
+        id = self._run(_features.prepare(self._core, queue, body, check_after, options))
+        try:
+            yield id
+        except Exception:
+            self._run(_features.roll_back(self._core, id))
+            raise
+        self._run(_features.commit(self._core, id))
+
+    def set_schedule(
+        self,
+        name: str,
+        queue: str,
+        body: str | bytes,
+        *,
+        cron: str | None = None,
+        every: float | None = None,
+        tz: str | None = None,
+        missed: Missed | None = None,
+        **options: Unpack[AddOptions],
+    ) -> None:
+        """CRON SET: creates or replaces a schedule. Give `cron`, such as `"0 9 * * mon-fri"`, or `every`."""
+        self._run(_features.set_schedule(self._core, name, queue, body, cron, every, tz, missed, options))
+
+    def schedule(self, name: str) -> Schedule | None:
+        """CRON GET."""
+        return self._run(_features.schedule(self._core, name))
+
+    def schedules(self) -> list[Schedule]:
+        """CRON LIST."""
+        return self._run(_features.schedules(self._core))
+
+    def pause_schedule(self, name: str) -> None:
+        """CRON PAUSE."""
+        self._run(self._core.command(["CRON", "PAUSE", name], repeatable=True))
+
+    def resume_schedule(self, name: str) -> None:
+        """CRON RESUME."""
+        self._run(self._core.command(["CRON", "RESUME", name], repeatable=True))
+
+    def run_schedule(self, name: str) -> str:
+        """CRON RUN: adds the schedule's job now, and returns its ID."""
+        return to_text(self._run(self._core.command(["CRON", "RUN", name])))
+
+    def delete_schedule(self, name: str) -> bool:
+        """CRON DEL. Returns whether the schedule existed."""
+        return bool(self._run(self._core.command(["CRON", "DEL", name], repeatable=True)))
+
+    def set_policy(self, queue: str, **policy: Unpack[Policy]) -> None:
+        """QCONF SET, for all nodes. A name that ends with `*` is a prefix."""
+        self._run(_features.set_policy(self._core, queue, policy))
+
+    def policy(self, queue: str) -> dict[str, str]:
+        """QCONF GET: the values in effect, as the server writes them."""
+        return self._run(_features.policy(self._core, queue))
+
+    def delete_policy(self, queue: str, *fields: str) -> int:
+        """QCONF DEL: resets these fields, or all if none is named. Returns how many were set."""
+        return self._run(_features.delete_policy(self._core, queue, fields))
+
+    def bind(self, topic: str, queue: str, *, where: str | None = None) -> None:
+        """QBIND: `queue` gets each job that is added to `topic` and whose attributes match `where`."""
+        self._run(_features.bind(self._core, topic, queue, where))
+
+    def unbind(self, topic: str, queue: str) -> bool:
+        """QUNBIND. Returns whether the binding existed."""
+        return bool(self._run(self._core.command(["QUNBIND", topic, queue], repeatable=True)))
+
+    def bindings(self, topic: str | None = None) -> list[Binding]:
+        """QBINDINGS."""
+        return self._run(_features.bindings(self._core, topic))
+
+    def dead_letters(self, queue: str, *, count: int = 100) -> list[DeadLetter]:
+        """The newest jobs that failed in `queue`, from all reachable nodes."""
+        return self._run(_features.dead_letters(self._core, queue, count))
+
+    def redrive(self, queue: str, *, find: str | None = None) -> int:
+        """Sends the dead letters of `queue` back to it, and returns their number.
+
+        `find` selects by ID, or by text in the attributes, the last error or the start of the body.
+        """
+        return self._run(_features.in_state(self._core, "ENQUEUE", queue, "dead", find))
+
     def command(self, *words: Word) -> Any:
         """Sends any command, once, and returns the reply as the server sends it."""
-        return self._run(self._core.command(words))
+        return self._run(self._core.command(words, exclusive=True))
 
     def close(self) -> None:
         """Closes all connections."""
-        self._core.close()
+        self._core.pool.close()
 
     def __enter__(self) -> Disque:
         return self

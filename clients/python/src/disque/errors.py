@@ -107,6 +107,29 @@ class Unsupported(DisqueError):
     """The server is too old for this."""
 
 
+class JobFailed(DisqueError):
+    """The job of a `call` ended without being acknowledged. `reason` is `dead`, `expired`, `cancelled` or the like."""
+
+    def __init__(self, id: str, reason: str) -> None:
+        super().__init__(id, reason)
+        self.id = id
+        self.reason = reason
+
+    def __str__(self) -> str:
+        return f"job {self.id} ended without a result: {self.reason}"
+
+
+class CommitUnconfirmed(DisqueError):
+    """The block of `prepared` succeeded, but its job may not be queued. Call `enqueue(id)`, or leave it to the status check."""
+
+    def __init__(self, id: str) -> None:
+        super().__init__(id)
+        self.id = id
+
+    def __str__(self) -> str:
+        return f"the transaction has committed, but the prepared job {self.id} could not be enqueued"
+
+
 _BY_CODE: Mapping[str, type[Refused]] = {
     kind.code: kind
     for kind in (

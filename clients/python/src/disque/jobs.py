@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from .cancellation import Cancellation
+
 
 @dataclass(frozen=True)
 class End:
@@ -41,6 +43,13 @@ class Job:
     def attempt(self) -> int:
         """1 when it is delivered for the first time."""
         return 1 + self.nacks + self.additional_deliveries
+
+    @property
+    def cancellation(self) -> Cancellation:
+        """Set by a worker when the handler should stop."""
+        # Not a field, so that comparisons and `dataclasses.asdict` see only what the server sent.
+        signal: Cancellation = self.__dict__.get("_cancellation") or self.__dict__.setdefault("_cancellation", Cancellation())
+        return signal
 
     @property
     def text(self) -> str:

@@ -6,58 +6,107 @@ takes the place of the one before, and it goes when its time is over (`result_ex
 
 from __future__ import annotations
 
-import os
+import itertools
+import math
 import time
+from collections import deque
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any
 
+from celery import states
 from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import TimeoutError
+from celery.result import GroupResult
+from kombu.utils.functional import retry_over_time
 
 from . import _celery_settings, _urls
-from .client import Disque
+from ._celery_chords import Chord
+from ._celery_cluster import log, open_client
+from ._core import duration
+from ._protocol import Word, to_fields
+from .errors import Leaving, Loading, NotEnoughCopies, OutOfMemory, ReplyLost, Unreachable
 
 QUEUE = "celery.results"
 #: First and longest pause between two looks at a result that somebody waits for.
 SHORTEST_PAUSE = 0.01
 LONGEST_PAUSE = 0.5
+MISSES_PER_POLL = 200
+FOREVER = 10 * 365 * 86_400
+#: How long a chord may take at least, unless `result_chord_expires` is set.
+CHORD_TTL = 30 * 86_400
+OUTAGES = (Unreachable, ReplyLost, Leaving, Loading, NotEnoughCopies)
 
 
 class Backend(KeyValueStoreBackend):  # type: ignore[misc]
     """Keeps results in the servers."""
 
     supports_autoexpire = True
+    supports_native_join = True
+    supports_result_compression = True
+    supports_failure_expires = True
     persistent = True
 
-    def __init__(self, app: Any, url: str | None = None, expires: Any = None, **options: Any) -> None:
+    def __init__(self, app: Any, url: str | None = None, expires: Any = None, redacted_url: str | None = None, **options: Any) -> None:
+        if redacted_url is not None:
+            url = _celery_settings.restore_backend_url(app.conf, redacted_url)
         super().__init__(app, url=url, **options)
         self.expires = self.prepare_expires(expires, type=int)
-        self._opened: tuple[int, Disque] | None = None
-        self._seeds = _celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl"))
+        self._failure_expires = self.prepare_expires(app.conf.get("result_failure_expires"), type=int)
+        if app.conf.get("result_failure_expires") is None:
+            self._failure_expires = self.expires
+        transport_options = app.conf.get("result_backend_transport_options") or {}
+        self.retry_policy = {**self.retry_policy, **transport_options.get("retry_policy", {})}
+        self._polls_chords = bool(transport_options.get("chord_polling"))
+        self.disque = open_client(_celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl")))
         _celery_settings.normalize_backend_url(app.conf, url or "")
+
+    def __reduce__(self, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None) -> Any:
+        """The password stays out of the pickle, and comes from the settings of the process that loads it."""
+        known = {"expires": self.expires, "redacted_url": _urls.redact(self.url or "localhost:7711", None)}
+        return super().__reduce__(args, {**(kwargs or {}), **known})
 
     def as_uri(self, include_password: bool = False) -> str:
         return self.url if include_password else _urls.redact(self.url or "localhost:7711")
 
-    @property
-    def disque(self) -> Disque:
-        """A client of this process: connections do not survive a fork."""
-        if self._opened is None or self._opened[0] != os.getpid():
-            self._opened = os.getpid(), Disque(self._seeds)
-        return self._opened[1]
+    def exception_safe_to_retry(self, exc: BaseException) -> bool:
+        return isinstance(exc, (*OUTAGES, OutOfMemory))
 
-    def get(self, key: str | bytes) -> str | None:
-        found = self.disque._run(self.disque._core.fields(["SHOW", "KEY", QUEUE, key]))
-        return None if found is None else found.get("body")
+    def _command(self, *words: Word) -> Any:
+        _celery_settings.warn_of_database_number(self.url or "", "result_backend_transport_options")
+        return self.disque._run(self.disque._core.command(words, patience=5 if words[0] == "ADDJOB" else 0, repeatable=True))
 
-    def mget(self, keys: list[str | bytes]) -> list[str | None]:
+    def _ensure(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Retries during an outage, so that the result of a task that has run is not lost."""
+        return retry_over_time(function, OUTAGES, arguments, **self.retry_policy)
+
+    def get(self, key: str | bytes) -> bytes | None:
+        return to_fields(self._command("SHOW", "KEY", QUEUE, key)).get("body")
+
+    def mget(self, keys: list[str | bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]
 
     def set(self, key: str | bytes, value: str | bytes) -> None:
-        text = key.decode() if isinstance(key, bytes) else key
-        self.disque.add(QUEUE, value, key=text, replace=True, ttl=self.expires or 10 * 365 * 86_400)
+        self._add(key, value, self.expires, "REPLACE")
+
+    def _set_with_state(self, key: str | bytes, value: str | bytes, state: str) -> None:
+        self._add(key, value, self._failure_expires if state == states.FAILURE else self.expires, "REPLACE")
+
+    def _add(self, key: str | bytes, value: str | bytes, ttl: float | None, option: str) -> Any:
+        return self._command("ADDJOB", QUEUE, value, 5000, "DEDUP", key, option, "TTL", duration(ttl or FOREVER))
+
+    def _store_result(self, *arguments: Any, **options: Any) -> Any:
+        store = super()._store_result
+        # With `result_backend_always_retry`, Celery has its own loop and limits.
+        return store(*arguments, **options) if self.always_retry else self._ensure(lambda: store(*arguments, **options))
 
     def delete(self, key: str | bytes) -> None:
-        self.disque.command("CANCEL", "KEY", QUEUE, key)
+        self._command("CANCEL", "KEY", QUEUE, key)
+
+    # --- waiting ----------------------------------------------------------------------------------------------------
+
+    def wait_for_pending(self, result: Any, callback: Any = None, propagate: bool = True, **options: Any) -> Any:
+        result._maybe_set_cache(self.wait_for(result.id, **options))
+        return result.maybe_throw(propagate=propagate, callback=callback)
 
     def wait_for(
         self,
@@ -66,16 +115,112 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         interval: float = LONGEST_PAUSE,
         no_ack: bool = True,
         on_interval: Any = None,
+        on_message: Any = None,
     ) -> Any:
-        """Looks often at first, since most tasks are short."""
         self._ensure_not_eager()
-        until = None if timeout is None else time.monotonic() + timeout
+        _, meta = next(self.get_many([task_id], timeout, interval, no_ack, on_message, on_interval))
+        if on_interval and meta["status"] in states.PROPAGATE_STATES:
+            on_interval()  # It raises the error of a parent task, which came first and is the cause.
+        return meta
+
+    def iter_native(self, result: Any, **options: Any) -> Iterator[tuple[str, Any]]:
+        members = {member.id: member for member in result.results}
+        for task_id, meta in super().iter_native(result, **options):
+            if isinstance(meta, dict):
+                members[task_id]._maybe_set_cache(meta)
+            yield task_id, meta
+
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = LONGEST_PAUSE,
+        no_ack: bool = True,
+        on_message: Any = None,
+        on_interval: Any = None,
+        max_iterations: int | None = None,
+        READY_STATES: Container[str] = states.READY_STATES,
+    ) -> Iterator[tuple[str, Any]]:
+        """Polls, often at first, since most tasks are short. `on_message` gets each state that a poll finds."""
+        pending, reported = deque(task_ids), {}
+        until = time.monotonic() + (math.inf if timeout is None else timeout)
         pause = SHORTEST_PAUSE
-        while (meta := self.get_task_meta(task_id))["status"] not in self.READY_STATES:
+        for iteration in itertools.count(1):
+            # The pending tasks of a large group take turns.
+            misses = len(pending) if max_iterations else min(len(pending), MISSES_PER_POLL)
+            for _ in range(len(pending)):
+                task_id = pending.popleft()
+                meta = self._poll(task_id, until)
+                if on_message and meta["status"] != states.PENDING and reported.get(task_id) != repr(meta):
+                    reported[task_id] = repr(meta)
+                    on_message(meta)
+                if meta["status"] in READY_STATES:
+                    yield task_id, meta
+                    continue
+                pending.append(task_id)
+                if (misses := misses - 1) == 0:
+                    break
+            if not pending or iteration == max_iterations:
+                return
             if on_interval:
                 on_interval()
-            if until is not None and time.monotonic() + pause > until:
+            if (left := until - time.monotonic()) <= 0:
                 raise TimeoutError("The operation timed out.")
-            time.sleep(pause)
-            pause = min(pause * 1.5, interval)
-        return meta
+            time.sleep(min(pause, left))
+            pause = min(pause * 1.5, interval or LONGEST_PAUSE)
+
+    def _poll(self, task_id: str, until: float) -> Any:
+        def on_error(error: Exception, intervals: Iterator[float], _retries: int) -> float:
+            if (left := until - time.monotonic()) <= 0:
+                raise error
+            log.warning("still waiting for the result of %s: %s", task_id, error)
+            return min(next(intervals), left)
+
+        return retry_over_time(self.get_task_meta, OUTAGES, (task_id,), errback=on_error, **self.retry_policy)
+
+    # --- chords -----------------------------------------------------------------------------------------------------
+
+    def _chord(self, group_id: str) -> Chord:
+        ttl = self.app.conf.get("result_chord_expires")
+        ttl = max(self.expires or FOREVER, CHORD_TTL) if ttl is None else self.prepare_expires(ttl, type=int) or FOREVER
+        return Chord(self, _ChordStore(self), group_id, ttl)
+
+    def apply_chord(self, header_result_args: Any, body: Any, **options: Any) -> None:
+        if self._polls_chords:
+            return super().apply_chord(header_result_args, body, **options)
+        # Looking into a generator would consume it before its tasks are sent.
+        results = header_result_args[1]
+        if type(results) in (list, tuple) and any(isinstance(result, GroupResult) for result in results):
+            self._ensure(self.app.GroupResult(*header_result_args).save, self)
+
+    def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        if not self._polls_chords:
+            self._chord(group_id).set_size(chord_size)
+
+    def add_to_chord(self, group_id: str, result: Any) -> None:
+        if self._polls_chords:
+            return super().add_to_chord(group_id, result)
+        self._chord(group_id).add(result.id)
+
+    def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
+        if request.group and request.id and not self._polls_chords:
+            self._chord(request.group).on_part_return(request, state, result)
+
+
+class _ChordStore:
+    """A failed command would leave a chord unfinished, so each is retried."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._backend._ensure(self._backend.get, key)
+
+    def put(self, key: bytes, value: str | bytes, ttl: float) -> None:
+        self._backend._ensure(self._backend._add, key, value, ttl, "REPLACE")
+
+    def put_if_absent(self, key: bytes, value: str | bytes, ttl: float) -> bool:
+        return self._backend._ensure(self._backend._add, key, value, ttl, "WITHSTATE")[1] == b"new"
+
+    def delete(self, key: bytes) -> None:
+        self._backend._ensure(self._backend.delete, key)

@@ -1,0 +1,138 @@
+"""The I/O of the asyncio client."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+import redis
+from redis.asyncio import Connection, SSLConnection
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
+
+from ._nodes import Address
+from ._pool import Exchange
+from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Request, translate
+from ._wire import take_batch
+
+T = TypeVar("T")
+
+
+@dataclass
+class Waiter:
+    request: Request
+    finished: asyncio.Future[None]
+
+
+class Pipeline:
+    """Sends requests in batches from up to `limit` tasks of its own, so that cancelling a caller affects no other."""
+
+    def __init__(self, send: Callable[[Sequence[Request]], Awaitable[None]], limit: int) -> None:
+        self._send = send
+        self._limit = limit
+        self._by_process: dict[int, tuple[deque[Waiter], set[asyncio.Task[None]]]] = {}
+
+    def submit(self, request: Request) -> asyncio.Future[None]:
+        waiting, senders = self._by_process.setdefault(os.getpid(), (deque(), set()))
+        waiting.append(waiter := Waiter(request, asyncio.get_running_loop().create_future()))
+        # A task that was cancelled before its first step has not removed itself.
+        senders.difference_update([task for task in senders if task.done()])
+        if len(senders) < self._limit:
+            senders.add(asyncio.create_task(self._drain(waiting), name="disque-pipeline"))
+        return waiter.finished
+
+    async def _drain(self, waiting: deque[Waiter]) -> None:
+        while waiting:
+            batch = [waiter for waiter in take_batch(waiting) if not waiter.finished.cancelled()]
+            failure: Exception = ConnectionFailed("the task that sent it was cancelled")
+            try:
+                if batch:
+                    await self._send([waiter.request for waiter in batch])
+            except Exception as error:
+                failure = error
+            finally:
+                for waiter in batch:
+                    waiter.request.finish(error=failure)
+                    if not waiter.finished.done():
+                        waiter.finished.set_result(None)
+
+
+class AsyncWire:
+    def __init__(self, connect_timeout: float) -> None:
+        self.connect_timeout = connect_timeout
+
+    async def run(self, call: Call[T]) -> T:
+        try:
+            step = next(call)
+            while True:
+                name, *arguments = step
+                try:
+                    outcome = await getattr(self, name)(*arguments)
+                except BaseException as error:
+                    step = call.throw(error)
+                else:
+                    step = call.send(outcome)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+
+    def pipeline(self, exchange: Exchange, limit: int) -> Pipeline:
+        return Pipeline(lambda requests: self.run(exchange(requests)), limit)
+
+    def submit(self, pipeline: Pipeline, request: Request) -> Awaitable[None]:
+        return pipeline.submit(request)
+
+    async def open(self, address: Address) -> Connection:
+        kind = SSLConnection if address.tls else Connection
+        connection = kind(
+            socket_connect_timeout=self.connect_timeout,
+            socket_timeout=None,
+            retry=Retry(NoBackoff(), 0),
+            **address.arguments(),
+        )
+        try:
+            await asyncio.wait_for(connection.connect(), self.connect_timeout)  # type: ignore[no-untyped-call]
+        except BaseException as error:
+            self.drop(connection)
+            if isinstance(error, (redis.AuthenticationError, redis.ResponseError)):
+                raise
+            if isinstance(error, (redis.RedisError, OSError, asyncio.TimeoutError)):
+                raise ConnectionFailed(str(error) or "no answer in time") from None
+            raise
+        return connection
+
+    async def exchange(self, connection: Connection, requests: Sequence[Request]) -> None:
+        loop = asyncio.get_running_loop()
+        assert connection._writer is not None
+        abort = connection._writer.transport.abort
+        for request in requests:
+            # Aborting ends a stalled write as well as a read.
+            deadline = loop.call_later(request.limit, abort)
+            try:
+                if request is requests[0]:
+                    await connection.send_packed_command(b"".join(each.payload for each in requests), False)
+                request.finish(await connection.read_response(disconnect_on_error=False))
+            except ERROR_REPLIES as error:
+                request.finish(error=translate(error))
+            except (redis.RedisError, OSError) as error:
+                is_late = loop.time() >= deadline.when()
+                raise ConnectionFailed(f"no reply in {request.limit:g} s" if is_late else str(error)) from None
+            finally:
+                deadline.cancel()
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def is_stale(self, connection: Connection) -> bool:
+        reader = connection._reader
+        return reader is None or reader.at_eof() or reader.exception() is not None
+
+    def drop(self, connection: Connection) -> None:
+        # This cannot wait, since a cancelled task calls it too.
+        if connection._writer is not None:
+            connection._writer.close()
+            connection._reader = connection._writer = None

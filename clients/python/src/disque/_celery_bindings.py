@@ -1,0 +1,151 @@
+"""Shares the bindings of Kombu's exchanges between processes.
+
+A durable binding is `QBIND kombu.exchange/EXCHANGE TYPE/KEY/QUEUE`, so every node stores it. No job is added to that
+topic, because the publisher does the routing.
+
+A transient binding (replies, events, remote control) must disappear with its process. That process announces it
+repeatedly, as a job with a short TTL in the queue `kombu.bindings/EXCHANGE` of each node.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from urllib.parse import quote, unquote
+
+from ._celery_cluster import log
+from ._nodes import Address
+from ._protocol import Word, to_text
+from .client import Disque
+from .errors import AccessDenied, DisqueError
+
+ANNOUNCE_EVERY = 5.0
+FORGET_AFTER = 45.0
+#: Seconds for which a publisher may use the bindings that it has read.
+FRESH = 1.0
+
+
+@dataclass(frozen=True)
+class Route:
+    exchange: str
+    type: str
+    key: str
+    queue: str
+    #: The TTL of messages, if the queue has its own.
+    ttl: float | None = None
+
+
+class Bindings:
+    def __init__(self, disque: Disque, prefix: str, to_pattern: Callable[[str], str]) -> None:
+        self.disque = disque
+        self._prefix = prefix
+        self._to_pattern = to_pattern
+        #: This process's transient bindings, with the ID of the last announcement at each node.
+        self._announced: dict[Route, dict[Address | None, str]] = {}
+        self._cache: dict[str, tuple[float, list[Route]]] = {}
+        self._next_announcement = time.monotonic() + ANNOUNCE_EVERY
+
+    def after_fork(self) -> None:
+        """The parent's announcements must not be deleted from here."""
+        self._announced = {route: {} for route in self._announced}
+
+    def add_durable(self, route: Route) -> None:
+        try:
+            if route not in self._read_durable(route.exchange):
+                self.disque.bind(self._topic(route.exchange), self._target(route))
+        except AccessDenied as error:
+            # Celery sends tasks for such a binding straight to the queue.
+            if (route.type, route.key) != ("direct", route.queue):
+                log.warning("other processes must declare the queue %s themselves: %s", route.queue, error)
+
+    def add_transient(self, route: Route) -> None:
+        self._announced.setdefault(route, {})
+        for node in self.disque._core.pool.topology.members():
+            self._announce(route, node)
+
+    def remove(self, route: Route) -> None:
+        self._cache.pop(route.exchange, None)
+        if (ids := self._announced.pop(route, None)) is None:
+            with suppress(AccessDenied):
+                self.disque.unbind(self._topic(route.exchange), self._target(route))
+            return
+        for node, id in list(ids.items()):
+            if not (node and self.disque._core.pool.topology.is_avoided(node)):
+                with suppress(DisqueError):  # It expires anyway.
+                    self._command(node, "DELJOB", id)
+
+    def announce_soon(self) -> None:
+        """A node may have restarted without its jobs."""
+        self._next_announcement = 0
+
+    def announce_if_due(self) -> None:
+        if time.monotonic() < self._next_announcement:
+            return
+        self._next_announcement = time.monotonic() + ANNOUNCE_EVERY
+        for node in self.disque._core.pool.topology.members(with_avoided=True):
+            for route in list(self._announced):
+                if not self._announce(route, node):
+                    break
+
+    def of(self, exchange: str, max_age: float) -> list[Route]:
+        read_at, routes = self._cache.get(exchange, (-math.inf, []))
+        if time.monotonic() - read_at > max_age:
+            routes = self._read_durable(exchange) + self._read_transient(exchange)
+            self._cache[exchange] = time.monotonic(), routes
+        return routes
+
+    def _announce(self, route: Route, node: Address | None) -> bool:
+        pattern = self._to_pattern(route.key) if route.type == "topic" else None
+        # Earlier versions read exactly four elements, and ignore the first.
+        body = json.dumps([{"type": route.type, "ttl": route.ttl}, route.key, pattern, route.queue])
+        options: list[Word] = ["TTL", int(FORGET_AFTER), "RETRY", 0, "REPLICATE", 1]
+        try:
+            id = to_text(self._command(node, "ADDJOB", self._announcements(route.exchange), body, 1000, *options))
+            ids = self._announced.get(route)
+            # If the binding was removed meanwhile, the new announcement is the outdated one.
+            outdated = id if ids is None else ids.get(node)
+            if ids is not None:
+                ids[node] = id
+            if outdated:
+                self._command(node, "DELJOB", outdated)
+        except AccessDenied:
+            raise
+        except DisqueError as error:
+            log.debug("the binding of %s was not announced to %s: %s", route.queue, node or "the server", error)
+            return False
+        return True
+
+    def _read_transient(self, exchange: str) -> list[Route]:
+        routes = []
+        words: list[Word] = ["QPEEK", self._announcements(exchange), 100_000]
+        for _, _, body in self.disque._run(self.disque._core.command(words, repeatable=True)) or []:
+            with suppress(ValueError, TypeError, KeyError):  # Somebody else has added a job there.
+                about, key, pattern, queue = json.loads(body)
+                if not isinstance(about, dict):  # It is from an earlier version.
+                    about = {"type": "topic" if pattern else "direct", "ttl": FORGET_AFTER}
+                routes.append(Route(exchange, about["type"], key, queue, about["ttl"]))
+        return routes
+
+    def _read_durable(self, exchange: str) -> list[Route]:
+        try:
+            bindings = self.disque.bindings(self._topic(exchange))
+        except AccessDenied:
+            return []
+        targets = [[unquote(part) for part in each.queue.removeprefix(self._prefix).split("/")] for each in bindings]
+        return [Route(exchange, parts[0], parts[1], parts[2]) for parts in targets if len(parts) == 3]
+
+    def _topic(self, exchange: str) -> str:
+        return f"{self._prefix}kombu.exchange/{quote(exchange, safe='')}"
+
+    def _target(self, route: Route) -> str:
+        return self._prefix + "/".join(quote(part, safe="") for part in (route.type, route.key, route.queue))
+
+    def _announcements(self, exchange: str) -> str:
+        return f"{self._prefix}kombu.bindings/{exchange}"
+
+    def _command(self, node: Address | None, *words: Word) -> object:
+        return self.disque._run(self.disque._core.command(words, node=node))

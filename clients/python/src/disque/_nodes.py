@@ -1,0 +1,137 @@
+"""Node addresses, and what a client has learned about the cluster."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+from urllib.parse import urlsplit
+
+from . import _urls
+
+DEFAULT_PORT = 7711
+#: For this many seconds after a failure, a node is tried last.
+AVOID_FOR = 30.0
+
+
+@dataclass(frozen=True)
+class Address:
+    """The host and port of a node, with credentials and TLS options."""
+
+    host: str = "localhost"
+    port: int = DEFAULT_PORT
+    username: str | None = field(default=None, repr=False)
+    password: str | None = field(default=None, repr=False)
+    tls: bool = False
+    tls_options: Mapping[str, Any] = field(default_factory=dict, repr=False, hash=False)
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.port}"
+
+    def at(self, host: str, port: int) -> Address:
+        """Another node of the same cluster."""
+        return Address(host, port, self.username, self.password, self.tls, self.tls_options)
+
+    def arguments(self) -> dict[str, Any]:
+        """Arguments for a redis-py connection. Before version 6, it does not verify the host name by default."""
+        tls = {"ssl_check_hostname": True, **self.tls_options} if self.tls else {}
+        login = {"username": self.username, "password": self.password}
+        return {"host": self.host, "port": self.port, "protocol": 2, **login, **tls}
+
+
+def addresses(nodes: str | Iterable[str | Address]) -> list[Address]:
+    """Parse `host:port` or `disque://user:password@host:port`, or several in a list or separated by commas."""
+    texts = [nodes] if isinstance(nodes, str) else list(nodes)
+    found: list[Address] = []
+    for text in texts:
+        if isinstance(text, Address):
+            found.append(text)
+            continue
+        # Errors quote nothing: any part of a malformed URL may be the password.
+        for url in _urls.parse(text):
+            if url.scheme not in ("disque", "disques", "redis", "rediss"):
+                raise ValueError("invalid address: write host:port or disque://:password@host:port")
+            for host in url.location.split(","):
+                try:
+                    parts = urlsplit(f"//{host.strip()}")
+                    port = parts.port or DEFAULT_PORT
+                except ValueError:
+                    raise ValueError("invalid address: expected a host, and a port number up to 65535") from None
+                tls = url.scheme in ("disques", "rediss")
+                found.append(Address(parts.hostname or "localhost", port, url.username, url.password, tls))
+    if not found:
+        raise ValueError("no address was given")
+    return found
+
+
+@dataclass(frozen=True)
+class Tls:
+    """Turns TLS on. All files are PEM: a CA to trust in addition to the system's, a client certificate and its key."""
+
+    ca: str | os.PathLike[str] | None = None
+    cert: str | os.PathLike[str] | None = None
+    key: str | os.PathLike[str] | None = None
+
+    def __post_init__(self) -> None:
+        if self.key is not None and self.cert is None:
+            raise ValueError("a TLS key needs a certificate")
+        for name in ("ca", "cert", "key"):
+            # The value is not quoted: it may be the key itself instead of its path.
+            if (path := getattr(self, name)) is not None and not os.path.isfile(path):
+                raise ValueError(f"the TLS option {name} is not the path of a file")
+
+
+def with_tls(nodes: list[Address], tls: Tls | None) -> list[Address]:
+    if tls is None:
+        return nodes
+    if not isinstance(tls, Tls):
+        raise TypeError("tls must be a disque.Tls")
+    files = {"ssl_ca_certs": tls.ca, "ssl_certfile": tls.cert, "ssl_keyfile": tls.key}
+    options = {name: os.fspath(path) for name, path in files.items() if path is not None}
+    return [replace(node, tls=True, tls_options=options) for node in nodes]
+
+
+@dataclass(frozen=True)
+class Node:
+    id: str
+    address: Address
+    #: Lower is better: 1 is healthy, 10 suspected, 100 failing or leaving.
+    priority: int
+
+
+class Topology:
+    """The nodes of a cluster and their recent failures. It has no lock, so threads and forked children can share it."""
+
+    def __init__(self, seeds: list[Address]) -> None:
+        self.seeds = seeds
+        #: From the last HELLO, the best first. Empty for a lone node, which may not know its public address.
+        self.nodes: list[Node] = []
+        self._failed: dict[Address, float] = {}
+        self._was_greeted = False
+
+    def mark_failed(self, address: Address, id: str = "") -> None:
+        """`id` finds the announced address of a node that was reached under another name."""
+        for each in (address, *(node.address for node in self.nodes if node.id == id)):
+            self._failed[each] = time.monotonic()
+
+    def mark_healthy(self, address: Address) -> None:
+        self._was_greeted = True
+        self._failed.pop(address, None)
+
+    def was_contacted(self) -> bool:
+        return self._was_greeted or any(map(self.is_avoided, self.seeds))
+
+    def is_avoided(self, address: Address) -> bool:
+        return bool(self._failed) and time.monotonic() - self._failed.get(address, float("-inf")) < AVOID_FOR
+
+    def candidates(self) -> list[Address]:
+        """Addresses in the order in which to try them."""
+        known = dict.fromkeys([*(node.address for node in self.nodes), *self.seeds])
+        return sorted(known, key=lambda address: self._failed.get(address, 0) if self.is_avoided(address) else -1)
+
+    def members(self, *, with_avoided: bool = False) -> list[Address | None]:
+        """Targets for a command that every node must get. `None` stands for the only node, or for any."""
+        members = [node.address for node in self.nodes if node.priority < 100]
+        return [address for address in members if with_avoided or not self.is_avoided(address)] or [None]

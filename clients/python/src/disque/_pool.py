@@ -1,0 +1,231 @@
+"""Chooses nodes and keeps connections to them, for both clients. All I/O is left to a `Wire`."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+import redis
+
+from . import _fork
+from ._nodes import Address, Node, Topology
+from ._protocol import Call, ConnectionFailed, Request, to_text
+from .errors import AccessDenied, DisqueError, Leaving, Loading, Unreachable
+
+Exchange = Callable[[Sequence[Request]], Call[None]]
+
+
+class Wire(Protocol):
+    """The I/O of a client. A `Call` can also yield `open`, `exchange`, `submit` and `sleep`, which may wait."""
+
+    def pipeline(self, exchange: Exchange, limit: int) -> object: ...
+
+    def is_stale(self, connection: Any) -> bool: ...
+
+    def drop(self, connection: Any) -> None: ...
+
+
+@dataclass
+class Link:
+    """A connection, and what its node said in HELLO."""
+
+    address: Address
+    connection: Any
+    #: Opened for commands to this node in particular, so it is not used for others.
+    is_direct: bool = False
+    node_id: str = ""
+    priority: int = 1
+    greeted: float = 0.0
+    #: The process that owns the connection. Checked on use, since a fork from C may skip Python's fork hooks.
+    pid: int = field(default_factory=os.getpid)
+
+    def __post_init__(self) -> None:
+        _fork.abandon_in_child(self.connection)
+
+
+class Pool:
+    def __init__(
+        self, wire: Wire, topology: Topology, reply_timeout: float, rounds: int, refresh: float, connections: int
+    ) -> None:
+        self.wire = wire
+        self.topology = topology
+        self.reply_timeout = reply_timeout
+        self.rounds = rounds
+        self.refresh = refresh
+        self.connections = connections
+        #: Direct links by their node, and all others under `None`. The most recently used is last.
+        self._idle: dict[Address | None, deque[Link]] = {None: deque()}
+        self._is_closed = False
+
+    def close(self) -> None:
+        self._is_closed = True
+        for node in list(self._idle):
+            while link := self._pop_idle(node):
+                self.drop(link)
+
+    def exchange(self, requests: Sequence[Request], node: Address | None = None) -> Call[None]:
+        """Send requests in one pipeline. Each is finished afterwards, with a reply or an error."""
+        try:
+            link = yield from self.acquire(node)
+        except DisqueError as error:
+            for request in requests:
+                request.finish(error=error)
+            return
+        try:
+            yield "exchange", link.connection, requests
+        except ConnectionFailed as error:
+            self.fail(link)
+            for request in requests:
+                request.finish(error=ConnectionFailed(f"the connection to {link.address} was lost: {error}"))
+        except BaseException:
+            self.drop(link)  # An unread reply would go to the next caller.
+            raise
+        else:
+            if any(isinstance(request.error, (Leaving, Loading)) for request in requests):
+                self.fail(link)
+            else:
+                self.release(link)
+
+    def acquire(self, node: Address | None = None) -> Call[Link]:
+        """An idle or new connection to `node`, or to the best node."""
+        while link := self._pop_idle(node):
+            if self.topology.is_avoided(link.address) or self.wire.is_stale(link.connection):
+                self.drop(link)
+                continue
+            if node or not self.needs_refresh(link):
+                return link
+            try:
+                yield from self._greet(link)
+            except (ConnectionFailed, DisqueError):
+                continue
+            if not self._knows_better(link):
+                return link
+            self.drop(link)
+        if node is None:
+            return (yield from self._find())
+        try:
+            return (yield from self._open(node, is_direct=True))
+        except ConnectionFailed as error:
+            raise Unreachable(f"{node}: {error}") from None
+
+    def needs_refresh(self, link: Link) -> bool:
+        return time.monotonic() - link.greeted >= self.refresh
+
+    def release(self, link: Link) -> None:
+        if self._is_closed:
+            return self.drop(link)
+        idle = self._idle.setdefault(link.address if link.is_direct else None, deque())
+        idle.append(link)
+        if len(idle) > self.connections:
+            self._close_surplus(idle)
+
+    def drop(self, link: Link) -> None:
+        if link.pid == os.getpid():
+            self.wire.drop(link.connection)
+        else:
+            _fork.abandon(link.connection)
+
+    def fail(self, link: Link) -> None:
+        """Drop the link, and avoid its node: the other idle connections to it would each time out too."""
+        self.topology.mark_failed(link.address, link.node_id)
+        self.drop(link)
+
+    def _close_surplus(self, idle: deque[Link]) -> None:
+        """Close the connections that a burst of blocking calls has left unused."""
+        try:
+            while len(idle) > self.connections and self.needs_refresh(idle[0]):
+                self.drop(idle.popleft())
+        except IndexError:  # Other threads have taken them.
+            pass
+
+    def _pop_idle(self, node: Address | None) -> Link | None:
+        while idle := self._idle.get(node):
+            try:
+                link = idle.pop()
+            except IndexError:  # Another thread was faster.
+                break
+            if link.pid == os.getpid():
+                return link
+            self.drop(link)
+        return None
+
+    def _find(self) -> Call[Link]:
+        reasons: dict[Address, str] = {}
+        for attempt in range(self.rounds):
+            if attempt:
+                yield "sleep", min(0.025 * 2 ** min(attempt, 7), 2.0)
+            if link := (yield from self._try_each_node(reasons)):
+                return link
+        details = "; ".join(f"{address}: {reason}" for address, reason in reasons.items())
+        raise Unreachable(f"no node could be reached ({details}); is a server running there?")
+
+    def _try_each_node(self, reasons: dict[Address, str]) -> Call[Link | None]:
+        tried: set[Address] = set()
+        best: Link | None = None
+        try:
+            # Each HELLO can add candidates.
+            while address := next((each for each in self.topology.candidates() if each not in tried), None):
+                tried.add(address)
+                try:
+                    link = yield from self._open(address)
+                except (ConnectionFailed, Loading) as error:
+                    reasons[address] = str(error)
+                else:
+                    if best and best.priority <= link.priority:
+                        best, link = link, best
+                    if best:
+                        self.drop(best)
+                    best = link
+                if best and not self._knows_better(best):
+                    break
+        except BaseException:
+            if best:
+                self.drop(best)
+            raise
+        return best
+
+    def _open(self, address: Address, *, is_direct: bool = False) -> Call[Link]:
+        try:
+            link = Link(address, (yield "open", address), is_direct)
+        except ConnectionFailed:
+            self.topology.mark_failed(address)
+            raise
+        except (redis.AuthenticationError, redis.ResponseError) as error:
+            raise AccessDenied(f"{address}: {error}; is the password right?") from None
+        yield from self._greet(link)
+        return link
+
+    def _greet(self, link: Link) -> Call[None]:
+        """Ask a node for the members of its cluster. The link is dropped if that fails."""
+        request = Request(["HELLO"], self.reply_timeout)
+        try:
+            yield "exchange", link.connection, [request]
+            reply = request.result()
+        except (ConnectionFailed, Loading):
+            self.fail(link)
+            raise
+        except BaseException:
+            self.drop(link)
+            raise
+        link.greeted = time.monotonic()
+        self.topology.mark_healthy(link.address)
+        if not isinstance(reply, list) or len(reply) < 2:
+            return
+        link.node_id = to_text(reply[1])
+        nodes = []
+        for id, host, port, priority in (row for row in reply[2:] if isinstance(row, list) and len(row) == 4):
+            if to_text(id) == link.node_id:
+                link.priority = int(priority)
+            if host:
+                nodes.append(Node(to_text(id), link.address.at(to_text(host), int(port)), int(priority)))
+        # A direct link must not draw the client's other connections to its node, which comes first in the reply.
+        if not link.is_direct:
+            self.topology.nodes = sorted(nodes, key=lambda node: node.priority) if len(nodes) > 1 else []
+
+    def _knows_better(self, link: Link) -> bool:
+        topology = self.topology
+        return any(node.priority < link.priority and not topology.is_avoided(node.address) for node in topology.nodes)

@@ -1,0 +1,142 @@
+"""The threads of a running `Worker`."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from ._delivery import Delivery, Outcome, put_back
+from ._work import WAIT, Functions, log, next_pause
+from .cancellation import JobAborted, Reason
+from .client import Disque
+from .errors import AccessDenied, DisqueError
+from .jobs import Job
+
+
+class LockedDelivery(Delivery):
+    def __init__(self, job: Job, time_limit: float | None) -> None:
+        super().__init__(job, time_limit)
+        #: Held while the lease is renewed.
+        self.lock = threading.Lock()
+        self.thread = threading.current_thread()
+
+
+class Slots:
+    """Each slot is a thread that fetches one job at a time. Whoever removes a job from `_running` settles it."""
+
+    def __init__(
+        self, disque: Disque, functions: Functions[Any], invoke: Callable[[Job], Outcome], stopping: threading.Event
+    ) -> None:
+        self._disque = disque
+        self._core = disque._core
+        self._functions = functions
+        self._invoke = invoke
+        self._stopping = stopping
+        self._lock = threading.Lock()
+        self._running: dict[str, LockedDelivery] = {}
+        self._threads: set[threading.Thread] = set()
+        #: Threads whose handlers have passed their time limit and not returned yet.
+        self._overdue: set[threading.Thread] = set()
+        self._closed = threading.Event()
+        self.failure: BaseException | None = None
+        threading.Thread(target=self._renew, name="disque-renewal", daemon=True).start()
+
+    def maintain(self, size: int) -> None:
+        """Enforce time limits and start missing threads. Up to `size` overdue threads are replaced."""
+        now = time.monotonic()
+        for delivery in list(self._running.values()):
+            if delivery.deadline <= now:
+                self._abandon(delivery, "time-limit")
+        self._threads = {thread for thread in self._threads if thread.is_alive()}
+        self._overdue = {thread for thread in self._overdue if thread.is_alive()}
+        if not self._stopping.is_set():
+            slots = sum(thread.name == "disque-slot" for thread in self._threads)
+            for _ in range(min(size, 2 * size - len(self._overdue)) - slots):
+                self._start("disque-slot", self._fetch)
+
+    def is_idle(self) -> bool:
+        return not any(thread.is_alive() for thread in self._threads)
+
+    def announce_shutdown(self) -> None:
+        for delivery in list(self._running.values()):
+            delivery.job.cancellation.set("shutdown")
+
+    def close(self) -> None:
+        """Give back the jobs that are still running."""
+        self._stopping.set()
+        self._closed.set()
+        with self._lock:  # From here on, no slot starts a job.
+            running = list(self._running.values())
+        for delivery in running:
+            self._abandon(delivery, "shutdown")
+        # A thread may still be fetching or settling. If its node does not answer, the job's lease runs out.
+        until = time.monotonic() + WAIT + 2 * self._core.pool.reply_timeout
+        for thread in self._threads:
+            thread.join(max(0, until - time.monotonic()))
+
+    def _start(self, name: str, target: Callable[[], None]) -> None:
+        thread = threading.Thread(target=target, name=name, daemon=True)
+        thread.start()
+        self._threads.add(thread)
+
+    def _abandon(self, delivery: LockedDelivery, reason: Reason) -> None:
+        """A thread cannot be killed, so it is left to its handler."""
+        if self._remove(delivery):
+            delivery.job.cancellation.set(reason)
+            self._threads.discard(delivery.thread)
+            self._overdue.add(delivery.thread)
+            self._start("disque-give-back", lambda: self._settle(delivery, Outcome(error=JobAborted(reason))))
+
+    def _remove(self, delivery: LockedDelivery) -> bool:
+        with self._lock:
+            return self._running.get(delivery.job.id) is delivery and bool(self._running.pop(delivery.job.id))
+
+    def _settle(self, delivery: LockedDelivery, outcome: Outcome) -> None:
+        with delivery.lock:
+            self._disque._run(delivery.settle(self._core, outcome))
+
+    def _fetch(self) -> None:
+        queues = self._functions._queues()
+        failures = 0
+        while not self._stopping.is_set():
+            try:
+                jobs = self._disque.fetch(*queues, timeout=WAIT)
+            except AccessDenied as error:
+                self.failure = error
+                return self._stopping.set()
+            except DisqueError as error:
+                log.warning("no jobs can be fetched: %s", error)
+                failures += 1
+                self._stopping.wait(next_pause(failures))
+                continue
+            failures = 0
+            if jobs and not self._process(jobs[0]):
+                return
+
+    def _process(self, job: Job) -> bool:
+        """Return whether this thread is still a slot."""
+        delivery = LockedDelivery(job, self._functions._time_limit(job.queue))
+        with self._lock:
+            if running := self._running.get(job.id):
+                running.lease.redelivered(job)
+                return True
+            if not self._stopping.is_set():
+                running = self._running[job.id] = delivery
+        if running is None:
+            self._disque._run(put_back(self._core, job))
+            return False
+        outcome = self._invoke(job)
+        if not self._remove(delivery):
+            return False
+        self._settle(delivery, outcome)
+        return True
+
+    def _renew(self) -> None:
+        while not self._closed.wait(0.1):
+            for delivery in list(self._running.values()):
+                if delivery.lease.due <= time.monotonic():
+                    with delivery.lock:
+                        if self._running.get(delivery.job.id) is delivery:
+                            self._disque._run(delivery.renew(self._core))

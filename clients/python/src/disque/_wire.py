@@ -1,0 +1,196 @@
+"""The I/O of the blocking client."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol, TypeVar
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from ._nodes import Address
+from ._pool import Exchange
+from ._protocol import ERROR_REPLIES, Call, ConnectionFailed, Request, translate
+
+T = TypeVar("T")
+
+#: Limits of one batch of pipelined requests.
+BATCH_REQUESTS = 256
+BATCH_BYTES = 1 << 20
+
+
+class Queued(Protocol):
+    request: Request
+
+
+Q = TypeVar("Q", bound=Queued)
+
+
+def take_batch(queue: deque[Q]) -> list[Q]:
+    batch: list[Q] = []
+    size = 0
+    while queue and len(batch) < BATCH_REQUESTS and size < BATCH_BYTES:
+        batch.append(queue.popleft())
+        size += len(batch[-1].request.payload)
+    return batch
+
+
+@dataclass(eq=False)
+class Waiter:
+    request: Request
+    woken: threading.Event = field(default_factory=threading.Event)
+    #: Not empty if this thread is woken to send a batch, which begins with its own request.
+    batch: list[Waiter] = field(default_factory=list)
+
+
+@dataclass
+class Senders:
+    """The state of a pipeline in one process."""
+
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    active: int = 0
+    waiting: deque[Waiter] = field(default_factory=deque)
+
+
+class Pipeline:
+    """Lets `limit` threads use a connection each. Other threads queue up, and the first sends the requests of all."""
+
+    def __init__(self, send: Callable[[Sequence[Request]], None], limit: int) -> None:
+        self._send = send
+        self._limit = limit
+        self._by_process: dict[int, Senders] = {}
+
+    def submit(self, request: Request) -> None:
+        senders = self._by_process.get(os.getpid()) or self._by_process.setdefault(os.getpid(), Senders())
+        with senders.lock:
+            if senders.active < self._limit:
+                senders.active += 1
+                waiter = None
+            else:
+                senders.waiting.append(waiter := Waiter(request))
+        followers: list[Waiter] = []
+        if waiter:
+            self._wait(senders, waiter)
+            if not waiter.batch:
+                return
+            followers = waiter.batch[1:]
+        try:
+            self._send([request, *(follower.request for follower in followers)])
+        finally:
+            for follower in followers:
+                follower.request.finish(error=ConnectionFailed("the thread that sent it was interrupted"))
+                follower.woken.set()
+            with senders.lock:
+                self._hand_over(senders)
+
+    def _wait(self, senders: Senders, waiter: Waiter) -> None:
+        try:
+            waiter.woken.wait()
+        except BaseException:
+            with senders.lock:
+                if waiter.batch:
+                    senders.waiting.extendleft(reversed(waiter.batch[1:]))
+                    self._hand_over(senders)
+                elif waiter in senders.waiting:
+                    senders.waiting.remove(waiter)
+                else:
+                    waiter.request.finish()  # It must not be chosen to send if its batch is queued again.
+            raise
+
+    @staticmethod
+    def _hand_over(senders: Senders) -> None:
+        while senders.waiting and senders.waiting[0].request.is_finished:
+            senders.waiting.popleft()
+        if batch := take_batch(senders.waiting):
+            batch[0].batch = batch
+            batch[0].woken.set()
+        else:
+            senders.active -= 1
+
+
+class BlockingWire:
+    """Uses connections of redis-py, with its retries turned off."""
+
+    def __init__(self, connect_timeout: float, reply_timeout: float) -> None:
+        self.connect_timeout = connect_timeout
+        self.reply_timeout = reply_timeout
+
+    def run(self, call: Call[T]) -> T:
+        try:
+            step = next(call)
+            while True:
+                name, *arguments = step
+                try:
+                    outcome = getattr(self, name)(*arguments)
+                except BaseException as error:
+                    step = call.throw(error)
+                else:
+                    step = call.send(outcome)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+
+    def pipeline(self, exchange: Exchange, limit: int) -> Pipeline:
+        return Pipeline(lambda requests: self.run(exchange(requests)), limit)
+
+    def submit(self, pipeline: Pipeline, request: Request) -> None:
+        pipeline.submit(request)
+
+    def open(self, address: Address) -> redis.Connection:
+        kind = redis.SSLConnection if address.tls else redis.Connection
+        connection = kind(
+            socket_connect_timeout=self.connect_timeout,
+            socket_timeout=self.reply_timeout,
+            retry=Retry(NoBackoff(), 0),
+            **address.arguments(),
+        )
+        try:
+            connection.connect()  # type: ignore[no-untyped-call]
+        except (redis.AuthenticationError, redis.ResponseError):
+            raise
+        except (redis.RedisError, OSError) as error:
+            raise ConnectionFailed(str(error)) from None
+        return connection
+
+    def exchange(self, connection: redis.Connection, requests: Sequence[Request]) -> None:
+        self.send(connection, b"".join(request.payload for request in requests))
+        for request in requests:
+            if not self.receive(connection, request, request.limit):
+                raise ConnectionFailed(f"no reply in {request.limit:g} s")
+
+    def send(self, connection: redis.Connection, payload: bytes) -> None:
+        try:
+            connection.send_packed_command([payload], check_health=False)  # type: ignore[no-untyped-call]
+        except (redis.RedisError, OSError) as error:
+            raise ConnectionFailed(str(error)) from None
+
+    def receive(self, connection: redis.Connection, request: Request, timeout: float) -> bool:
+        """Finish the request with the next reply, if one begins to arrive in time."""
+        try:
+            if not connection.can_read(timeout=timeout):
+                return False
+            request.finish(connection.read_response(disconnect_on_error=False))
+        except ERROR_REPLIES as error:
+            request.finish(error=translate(error))
+        except (redis.RedisError, OSError) as error:
+            raise ConnectionFailed(str(error)) from None
+        return True
+
+    def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    def is_stale(self, connection: redis.Connection) -> bool:
+        # No reply is due, so anything readable is the end of the stream.
+        try:
+            return bool(connection.can_read(timeout=0))
+        except (redis.RedisError, OSError):
+            return True
+
+    def drop(self, connection: redis.Connection) -> None:
+        connection.disconnect()  # type: ignore[no-untyped-call]

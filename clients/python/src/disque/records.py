@@ -1,0 +1,82 @@
+"""Schedules, bindings, dead letters and queue policy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Literal, TypedDict
+
+Missed = Literal["skip", "one", "all"]
+
+
+@dataclass(frozen=True)
+class Schedule:
+    name: str
+    paused: bool
+    #: The cron expression, or `EVERY` and an interval.
+    schedule: str
+    tz: str
+    missed: str
+    queue: str
+    body: bytes
+    next_run: datetime | None
+    last_run: datetime | None
+    last_job: str | None
+    #: The job options, with the names and units of `CRON GET`.
+    options: Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class Binding:
+    topic: str
+    queue: str
+    where: str | None = None
+
+
+@dataclass(frozen=True)
+class DeadLetter:
+    id: str
+    #: The queue in which the job failed.
+    queue: str
+    body: bytes
+    attributes: Mapping[str, str]
+    #: `max-deliveries`, `rejected`, `expired` or `no-room`.
+    reason: str
+    deliveries: int
+    last_error: str | None
+    failed_at: datetime
+
+
+class Policy(TypedDict, total=False):
+    """The fields of QCONF. A duration is seconds, or text with a unit such as `10m`."""
+
+    pause: Literal["none", "in", "out", "all"]
+    retry: float | str
+    ttl: float | str
+    replicate: int | Literal["default"]
+    #: The first and the longest delay between attempts: `(10, 3600)` or `"10s..1h"`.
+    backoff: tuple[float, float] | float | str
+    max_deliveries: int
+    dead_queue: str
+    dead_ttl: float | str
+    dead_expired: bool
+    working_limit: float | str
+    keep: float | str
+    keep_body: bool
+    order: Literal["fifo", "lifo"]
+    aging: float | str
+    #: Such as `"100/s"`.
+    rate: str
+    in_flight: int
+    group_in_flight: int
+    group_order: Literal["soft", "strict"]
+    fair: bool
+    max_length: int
+    max_bytes: int | str
+    overflow: Literal["reject", "drop-oldest", "drop-newest", "dead"]
+    idle_delete: float | str
+    tenant_max_jobs: int
+    tenant_max_bytes: int | str
+    tenant_rate: str
+    tenant_max_connections: int

@@ -1,0 +1,127 @@
+"""Connections: their number, pipelining, frozen nodes and TLS."""
+
+import asyncio
+import contextlib
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import disque
+import redis
+from disque import asyncio as aio
+from servers import PATIENCE, eventually
+from support import ServerTest, pem, statistic
+
+
+class Pipelining(ServerTest):
+    def setUp(self):
+        self.node = self.server()
+        self.observer = self.client(self.node)
+        self.before = self.connections()
+
+    def connections(self):
+        return statistic(self.observer, "stats", "total_connections_received")
+
+    def check_jobs(self, ids):
+        jobs = self.observer.fetch("q", count=len(ids) + 1)
+        self.assertEqual({job.id: job.text for job in jobs}, {id: str(number) for number, id in enumerate(ids)})
+        self.assertLessEqual(self.connections() - self.before, 8)
+
+    def test_concurrent_tasks_share_a_few_connections(self):
+        async def main():
+            async with aio.Disque(self.node.address) as client:
+                return await asyncio.gather(*(client.add("q", str(number)) for number in range(3000)))
+
+        self.check_jobs(asyncio.run(main()))
+
+    def test_concurrent_threads_share_a_few_connections(self):
+        client = self.client(self.node)
+        self.observer.command("CLIENT", "PAUSE", 300)
+        with ThreadPoolExecutor(100) as threads:
+            self.check_jobs(list(threads.map(lambda number: client.add("q", str(number)), range(1000))))
+
+    def test_errors_and_cancellations_stay_with_their_caller(self):
+        async def main():
+            async with aio.Disque(self.node.address, pool_size=1) as client:
+                calls = [client.add("q", "0"), client.ack("bad"), client.add("q", None), client.length("q")]
+                tasks = [asyncio.create_task(call) for call in (*calls, client.add("q", "1"))]
+                await asyncio.sleep(0)
+                await asyncio.sleep(0)
+                tasks[3].cancel()
+                return await asyncio.gather(*tasks, return_exceptions=True)
+
+        first, *errors, second = asyncio.run(main())
+        self.assertEqual(list(map(type, errors)), [disque.BadJobId, redis.DataError, asyncio.CancelledError])
+        self.check_jobs([first, second])
+
+    def test_concurrent_calls_share_a_few_connections(self):
+        async def main():
+            async with aio.Disque(self.node.address) as client:
+                calls = asyncio.gather(*(client.call("q", str(number), timeout=PATIENCE) for number in range(300)))
+                while not calls.done():
+                    jobs = await client.fetch("q", count=100, timeout=0.1)
+                    await asyncio.gather(*(client.complete(job.id, job.body) for job in jobs))
+                return await calls
+
+        self.assertEqual(asyncio.run(main()), [b"%d" % number for number in range(300)])
+        self.assertLessEqual(self.connections() - self.before, 2 * 8 + 1)
+
+    def test_a_bad_id_does_not_fail_other_waits(self):
+        id = self.observer.add("q", "x")
+
+        async def main():
+            async with aio.Disque(self.node.address) as client:
+                waits = [client.wait(each, timeout=0.2) for each in (*[id] * 70, "bad", id)]
+                return await asyncio.gather(*waits, return_exceptions=True)
+
+        ends = asyncio.run(main())
+        self.assertIsInstance(ends.pop(70), disque.BadJobId)
+        self.assertEqual(ends, [[disque.End(id, "open")]] * 71)
+
+
+class FrozenNode(ServerTest):
+    def test_idle_connections_to_a_frozen_node_are_not_tried_in_turn(self):
+        nodes = self.cluster()
+        client, observer = self.client(nodes[0], reply_timeout=1), self.client(nodes[0])
+        with ThreadPoolExecutor(6) as threads:
+            for _ in range(6):
+                threads.submit(client.fetch, "idle", timeout=PATIENCE)
+            eventually(lambda: (observer.queue("idle") or {}).get("blocked") == 6, "six connections are open")
+            for _ in range(6):
+                observer.add("idle", "x")
+        nodes[0].process.send_signal(signal.SIGSTOP)
+        self.assertEqual(client.length("q"), 0)
+        client.add("q", "x", replicate=1)
+
+    def test_a_large_write_to_a_frozen_node_times_out(self):
+        server = self.server()
+
+        async def main():
+            async with aio.Disque(server.address, reply_timeout=1) as client:
+                await client.length("q")
+                server.process.send_signal(signal.SIGSTOP)
+                await asyncio.wait_for(client.add("q", b"x" * 20_000_000, timeout=0.1), PATIENCE)
+
+        self.assertRaises(disque.ReplyLost, asyncio.run, main())
+
+
+class MutualTls(ServerTest):
+    def test_ca_and_client_certificate(self):
+        address = self.tls_server(mutual=True).address
+
+        async def with_asyncio(tls):
+            async with aio.Disque(address, tls=tls, rounds=1) as client:
+                await client.add("q", "x")
+
+        def blocking(tls):
+            with disque.Disque(address, tls=tls, rounds=1) as client:
+                client.add("q", "x")
+
+        for add in (blocking, lambda tls: asyncio.run(with_asyncio(tls))):
+            for ca, name in (("authority", "client"), ("stranger", "client"), ("authority", "intruder")):
+                is_valid = (ca, name) == ("authority", "client")
+                with contextlib.nullcontext() if is_valid else self.assertRaises(disque.Unreachable):
+                    add(disque.Tls(pem(f"{ca}.crt"), pem(f"{name}.crt"), pem(f"{name}.key")))
+
+    def test_invalid_options_are_refused(self):
+        self.assertRaisesRegex(ValueError, "ca is not the path", disque.Tls, ca=pem("missing.crt"))
+        self.assertRaisesRegex(ValueError, "needs a certificate", disque.Tls, key=pem("client.key"))
