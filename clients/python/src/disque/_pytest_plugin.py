@@ -1,0 +1,24 @@
+"""Fixtures that pytest finds through the entry point in pyproject.toml."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from .client import Disque
+from .testing import TemporaryServer
+
+
+@pytest.fixture
+def disque_server() -> Iterator[TemporaryServer]:
+    """A new, empty disque server."""
+    with TemporaryServer() as server:
+        yield server
+
+
+@pytest.fixture
+def disque_client(disque_server: TemporaryServer) -> Iterator[Disque]:
+    """A client of `disque_server`."""
+    with Disque(disque_server.address) as client:
+        yield client
