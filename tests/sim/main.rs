@@ -14,6 +14,7 @@ mod budget;
 mod planting;
 mod processes;
 mod simulator;
+mod strict;
 #[path = "../support/mod.rs"]
 mod support;
 

@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    fn apply(&mut self, index: usize, fault: &Fault) {
+    pub fn apply(&mut self, index: usize, fault: &Fault) {
         let Fault { a, b, amount, .. } = *fault;
         match fault.kind {
             Kind::LinkReset => self.reset_links(a, b, amount),
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    fn end_fault(&mut self, fault: &Fault) {
+    pub fn end_fault(&mut self, fault: &Fault) {
         let Fault { a, b, amount, .. } = *fault;
         match fault.kind {
             Kind::Delay => self.delay(fault, false),

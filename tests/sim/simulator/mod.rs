@@ -24,6 +24,7 @@
 //! | `views.rs` | what nodes know of jobs, compared with what they knew and with each other |
 //! | `coverage.rs`, `trace.rs`, `report.rs` | what was reached, what happened, what it sums up to |
 //! | `shrink.rs` | the smallest schedule that still fails |
+//! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
 #![allow(
     dead_code,
     missing_docs,
@@ -59,6 +60,7 @@ pub mod shrink;
 #[path = "../../support/sim_disk.rs"]
 mod sim_disk;
 mod streams;
+pub mod strict;
 mod trace;
 mod views;
 mod wire;

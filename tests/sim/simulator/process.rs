@@ -26,10 +26,22 @@ pub struct Written {
     only_here: Vec<Id>,
 }
 
+/// A reply to a client that has no simulated connection.
+#[derive(Debug)]
+pub struct LocalReply {
+    pub client: ClientId,
+    pub bytes: Vec<u8>,
+    /// The position in the AOF that the reply waits for.
+    pub hold: Option<Wait>,
+}
+
+/// Clients from this number on have no simulated connection.
+pub const FIRST_LOCAL_CLIENT: u64 = 1 << 62;
+
 /// An engine that wants to be woken so often at one instant will never get done.
 const WAKES_AT_ONCE: u32 = 3000;
 
-static COMMANDS: CommandTable = CommandTable::new();
+pub static COMMANDS: CommandTable = CommandTable::new();
 
 impl World {
     /// Hands the engine of a node one thing that happened, and performs what it wants.
@@ -232,6 +244,11 @@ impl World {
             drain(&mut output, &mut bytes);
             self.operator_reply = Some(bytes);
             return;
+        }
+        if client.0 >= FIRST_LOCAL_CLIENT {
+            let mut bytes = Vec::new();
+            drain(&mut output, &mut bytes);
+            return self.local_replies.push(LocalReply { client, bytes, hold });
         }
         let Some(conn) = self.nodes[node].clients.get(&client).copied() else {
             let mut bytes = Vec::new();

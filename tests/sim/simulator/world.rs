@@ -114,6 +114,8 @@ pub struct World {
     pub faults_done: u64,
     /// What the last request of an operator was answered.
     pub operator_reply: Option<Vec<u8>>,
+    /// Replies to clients that run on the node's machine. The strict mode collects them.
+    pub local_replies: Vec<super::process::LocalReply>,
 }
 
 /// Deterministic work between two audits of a node: so many steps, and more when it has many jobs.
@@ -121,6 +123,13 @@ pub const AUDIT_EVERY: u64 = 500;
 
 impl World {
     pub fn new(plan: Plan, talk: Talk, from: u64) -> World {
+        let (mut world, chance) = World::with_nodes(plan, talk, from);
+        world.populate(chance);
+        world
+    }
+
+    /// Running nodes that have not met, without clients or faults, and the generator that placed their clocks.
+    pub fn with_nodes(plan: Plan, talk: Talk, from: u64) -> (World, Chance) {
         let seed = Chance::new(plan.seed);
         let hosts = plan.nodes + plan.joiners;
         let mut net_chance = seed.split(3);
@@ -165,13 +174,14 @@ impl World {
             requests: 0,
             faults_done: 0,
             operator_reply: None,
+            local_replies: Vec::new(),
             plan,
         };
-        world.populate(&seed);
-        world
+        let chance = world.start_nodes(&seed);
+        (world, chance)
     }
 
-    fn populate(&mut self, seed: &Chance) {
+    fn start_nodes(&mut self, seed: &Chance) -> Chance {
         let hosts = self.plan.nodes + self.plan.joiners;
         let mut chance = seed.split(5);
         for index in 0..hosts {
@@ -195,6 +205,10 @@ impl World {
         for index in 0..self.plan.nodes {
             self.start_node(index);
         }
+        chance
+    }
+
+    fn populate(&mut self, mut chance: Chance) {
         self.found_clusters();
         let people = [(Role::Producer, self.plan.producers), (Role::Worker, self.plan.workers)];
         for (role, count) in people {
@@ -235,15 +249,24 @@ impl World {
 
     /// Runs until everything is at rest, something is wrong, or the time for the calm is over.
     pub fn run(&mut self) {
-        while let Some(Reverse((time, _, event))) = self.events.pop() {
-            self.now = time;
-            self.events_done += 1;
-            self.trace.mix(time);
-            self.happen(event);
+        while self.run_next(u64::MAX) {
             if self.rest_at.is_some() || !self.ledger.violations.is_empty() {
                 return;
             }
         }
+    }
+
+    /// Runs the next event, unless it is later than `limit`. False if there is none.
+    pub fn run_next(&mut self, limit: u64) -> bool {
+        let Some(&Reverse((time, _, event))) = self.events.peek().filter(|next| next.0.0 <= limit) else {
+            return false;
+        };
+        self.events.pop();
+        self.now = time;
+        self.events_done += 1;
+        self.trace.mix(time);
+        self.happen(event);
+        true
     }
 
     fn happen(&mut self, event: Event) {

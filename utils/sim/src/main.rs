@@ -6,6 +6,7 @@
 //! disque-sim --shrink SEED           the smallest schedule of faults under which it still fails
 //! disque-sim --rounds N FROM..TO     one seed after the other until N have failed; how many seeds each took
 //! disque-sim --plant FILE DIRECTORY  makes a mistake of `tests/sim/planted` in a copy of the tree
+//! disque-sim --strict ...            bounded faults and a reference model; prints its own usage
 //!
 //! --threads N       instead of one per core
 //! --nodes N         at most so many nodes
@@ -21,6 +22,7 @@
 mod planting;
 #[path = "../../../tests/sim/simulator/mod.rs"]
 mod simulator;
+mod strict;
 
 use std::ops::Range;
 use std::path::Path;
@@ -32,7 +34,8 @@ use std::time::{Duration, Instant};
 use simulator::{Outcome, Plan, Talk, Totals, run, shrink};
 
 const USAGE: &str = "usage: disque-sim [--threads N] [--nodes N] [--brief] [--until-failure] FROM..TO\n       \
-                     disque-sim [--nodes N] --replay SEED [--from MILLIS]\n       disque-sim [--nodes N] --shrink SEED";
+                     disque-sim [--nodes N] --replay SEED [--from MILLIS]\n       disque-sim [--nodes N] --shrink SEED\n       \
+                     disque-sim --strict ...";
 /// How many failing seeds are shown in full.
 const SHOW_FAILURES: usize = 3;
 
@@ -60,6 +63,9 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         };
+    }
+    if args.iter().any(|arg| arg == "--strict") {
+        return strict::main(args.into_iter());
     }
     let Some(options) = parse(args.into_iter()) else {
         eprintln!("{USAGE}");

@@ -1,0 +1,178 @@
+//! Everything that the generator can send. A new command, option or policy field is one row here.
+//!
+//! Each row starts with the feature that enables it; `""` is always enabled. In templates, `{a|b}` is a choice, and
+//! `[name]` is a random subset of the options with that name. `<queue>` and `<other>` are two different queues, and
+//! `<name>` is the first one or a wildcard that matches it.
+
+/// When a command is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Before the load, and now and then during it.
+    Configure,
+    Produce,
+    Consume,
+    Operate,
+    Inspect,
+    /// By the producer, for the job that it has added.
+    AfterAdd,
+    /// By a worker, while it has the job.
+    Working,
+    /// By a worker, at the end.
+    Finish,
+}
+
+use Role::{AfterAdd, Configure, Consume, Finish, Inspect, Operate, Produce, Working};
+
+pub const COMMANDS: &[(&str, Role, &str)] = &[
+    ("", Produce, "ADDJOB <queue> $body {100|2000|2000|10000} [add]"),
+    ("ADDJOBS", Produce, "ADDJOBS <queue> {100|2000} [add] BODIES $body $body {|$body $body}"),
+    ("", Consume, "GETJOB {TIMEOUT 500|TIMEOUT 3000|TIMEOUT 3000} [get] FROM <queue> {||<other>}"),
+    ("NOHANG", Consume, "GETJOB NOHANG [get] FROM <queue> {|<other>|<queue>.dead}"),
+    ("PATTERN", Consume, "GETJOB TIMEOUT 2000 [get] FROM PATTERN {m.*|m.*|m.a.d*}"),
+    ("PREPARED", Consume, "GETJOB TIMEOUT 2000 [get] FROM <queue>.check <queue>"),
+    ("", Finish, "ACKJOB $job [ack]"),
+    ("THEN", Finish, "ACKJOB $job [ack] THEN ADDJOB {<queue>|<other>} $body 2000 [add]"),
+    ("FASTACK", Finish, "FASTACK $job"),
+    ("NACK", Finish, "NACK $job [nack]"),
+    ("DEAD", Finish, "NACK $job DEAD [nack]"),
+    ("WORKING", Working, "WORKING $job [working]"),
+    ("SHOW", Working, "SHOW $job WORKER"),
+    ("SHOW", AfterAdd, "SHOW $job"),
+    ("CANCEL", AfterAdd, "CANCEL $job"),
+    ("DELJOB", AfterAdd, "DELJOB $job"),
+    ("ENQUEUE", AfterAdd, "ENQUEUE $job"),
+    ("DEQUEUE", AfterAdd, "DEQUEUE $job"),
+    ("WAITJOB", AfterAdd, "WAITJOB TIMEOUT {200|5000} {|ANY} $job"),
+    ("QBIND", Configure, "QBIND {<queue>|<name>|<queue>.dead} {sub|sub2|<other>} [filter]"),
+    ("QBIND", Configure, "QBIND <name> sub [filter]"),
+    ("CRON", Configure, "CRON SET {c1|c2} EVERY {2s|3s} QUEUE <queue> BODY $body [cron] [add]"),
+    ("CRON", Operate, "CRON SET c3 *_*_*_*_* TZ Europe/Berlin QUEUE <queue> BODY $body [cron]"),
+    ("CRON", Operate, "CRON {RUN c1|RUN c3|PAUSE c1|RESUME c1|DEL c2|GET c1|LIST}"),
+    ("QUNBIND", Operate, "QUNBIND <name> {sub|sub2}"),
+    ("QCONF-DEL", Operate, "QCONF DEL <name> {|max-length|max-deliveries|pause|retry}"),
+    ("PAUSE", Operate, "PAUSE {<queue>|<other>|<queue>.dead} {in|in|out|all} {bcast|bcast|}"),
+    ("QPURGE", Operate, "QPURGE {<name>|<queue>.dead|sub} [filter]"),
+    ("MOVE", Operate, "MOVE {<queue>|<queue>|<queue>.dead} <other> [move] [filter]"),
+    ("MOVE", Operate, "MOVE <queue> {STATE|STOP}"),
+    ("REDRIVE", Operate, "MOVE {<queue>.dead|<queue>.dead|failed} [move] [filter]"),
+    ("CANCEL-KEY", Operate, "CANCEL KEY <queue> {k1|k2}"),
+    ("CANCEL-IN", Operate, "CANCEL IN {<queue>|*} STATE {waiting|delayed|retrying|working|dead} [find]"),
+    ("ENQUEUE-IN", Operate, "ENQUEUE IN {<queue>|*} STATE {delayed|retrying|retrying|working|dead} [find]"),
+    ("REPLAY", Operate, "REPLAY <queue> [replay] [range] [filter]"),
+    ("REPLAY-STOP", Operate, "REPLAY <queue> {STATE|STOP}"),
+    ("QREAD", Inspect, "QREAD <queue> {|COUNT 5} [range] [filter]"),
+    ("SHOW", Inspect, "SHOW KEY <queue> {k1|k2}"),
+    (
+        "JSCAN",
+        Inspect,
+        "JSCAN {0 COUNT 10|BUSYLOOP} {|QUEUE <queue>} {|STATE queued|STATE done} {|REPLY all} [filter]",
+    ),
+    ("QSCAN", Inspect, "QSCAN {GLOBAL COUNT 10|BUSYLOOP MINLEN 1 MAXLEN 9|0 IMPORTRATE 1}"),
+    ("QSTAT", Inspect, "{QSTAT|QLEN} <queue> {|GLOBAL}"),
+    (
+        "QSTAT",
+        Inspect,
+        "{QPEEK <queue> 3|QPEEK <queue> -3|QBINDINGS|QCONF LIST|QCONF GET <queue>|PAUSE <queue> state}",
+    ),
+    ("LOADJOB", Inspect, "LOADJOB x"),
+];
+
+/// Feature, the name in templates, and the arguments. A command gets no two options that share a keyword.
+pub const OPTIONS: &[(&str, &str, &str)] = &[
+    ("REPLICATE", "add", "REPLICATE {2|3}"),
+    ("REPLICATE-1", "add", "REPLICATE 1"),
+    ("RETRY-0", "add", "RETRY 0 {REPLICATE 1|REPLICATE 1|REPLICATE 1|}"),
+    ("", "add", "RETRY {1s|2s|3s|10s}"),
+    ("TTL", "add", "TTL {4s|8s|20s|1h}"),
+    ("DELAY", "add", "DELAY {300ms|1s|3s}"),
+    ("AT", "add", "AT $now+{500|3000}"),
+    ("FAR", "add", "{DELAY 2d|AT $now+172800000}"),
+    ("MAXLEN", "add", "MAXLEN {2|10}"),
+    ("ASYNC", "add", "ASYNC"),
+    ("SYNC", "add", "SYNC"),
+    ("KEEP", "add", "KEEP {2s|1h|1h}"),
+    ("PRIORITY", "add", "PRIORITY {-5|1|9}"),
+    ("GROUP", "add", "GROUP {g1|g1|g2}"),
+    ("DEDUP", "add", "DEDUP {k1|k1|k2} {|WITHSTATE}"),
+    ("WINDOW", "add", "DEDUP {k1|k1|k2} WINDOW {3s|10m}"),
+    ("REPLACE", "add", "DEDUP {k1|k1|k2} REPLACE"),
+    ("PREPARED", "add", "PREPARED {1s|3s|30s}"),
+    ("WHERE", "add", "ATTR r {eu|us}"),
+    ("MAXDELIVERIES", "add", "MAXDELIVERIES {1|2|3}"),
+    ("BACKOFF", "add", "BACKOFF {200ms..1s|1s..4s|3s..20s}"),
+    ("COUNT", "get", "COUNT {2|10}"),
+    ("WITHATTRS", "get", "{WITHATTRS|WITHCOUNTERS|WITHTOKEN}"),
+    ("LEASE", "get", "LEASE {500ms|5s|20s}"),
+    ("TOKEN", "ack", "TOKEN $token"),
+    ("KEEP", "ack", "RESULT $body"),
+    ("TOKEN", "nack", "TOKEN $token"),
+    ("NACK-DELAY", "nack", "DELAY {1s|8s}"),
+    ("FIND", "nack", "REASON smtp"),
+    ("TOKEN", "working", "TOKEN $token"),
+    ("FOR", "working", "FOR {2s|10s}"),
+    ("PROGRESS", "working", "PROGRESS half"),
+    ("WHERE", "filter", "WHERE {r_=_eu|r_=_us|r_!=_eu|r_EXISTS}"),
+    ("FIND", "find", "FIND {smtp|smtp|r=eu}"),
+    ("COUNT", "move", "COUNT {1|5}"),
+    ("RATE", "move", "RATE {2|199}"),
+    ("", "cron", "MISSED {skip|one|all}"),
+    ("", "replay", "INTO {<other>|replayed}"),
+    ("", "replay", "NAME {r1|r2}"),
+    ("RANGE", "range", "FROM $now-{3000|60000}"),
+    ("RANGE", "range", "TO $now-{0|3000}"),
+];
+
+/// Options that are generated from the day on which the command table has their keyword.
+pub const PLANNED: &[&str] = &["MAXDELIVERIES", "BACKOFF", "PROGRESS"];
+
+/// Keywords that exclude each other.
+pub const CONFLICTS: &[(&str, &str)] = &[("DELAY", "AT"), ("ASYNC", "SYNC"), ("CRON", "AT")];
+
+/// Arguments of `QCONF SET <name>`. The first word is the feature.
+pub const POLICIES: &[&str] = &[
+    "pause {in|out|all|none}",
+    "retry {1s|4s|4s|0}",
+    "ttl {6s|20s|7d}",
+    "replicate {1|2|3|3}",
+    "backoff {200ms..1s|1s..4s|3s..20s}",
+    "max-deliveries {1|2|2|5} {|backoff 3s..20s}",
+    "dead-queue failed",
+    "dead-ttl {10s|1h}",
+    "dead-expired yes",
+    "working-limit {2s|1m}",
+    "keep {2s|1h}",
+    "keep-body yes keep 1h",
+    "order lifo",
+    "aging 1s",
+    "rate {2/s|20/s|6/m}",
+    "in-flight {1|3|100}",
+    "group-in-flight {0|2}",
+    "group-order strict",
+    "fair yes",
+    "max-length {2|5}",
+    "max-bytes {8|20} {|overflow drop-oldest}",
+    "overflow {drop-oldest|drop-newest|dead} max-length {2|5}",
+    "idle-delete 5s",
+    "tenant-max-jobs 10",
+    "tenant-max-bytes 40",
+    "tenant-rate 5/s",
+    "tenant-max-connections 5",
+    "purged-until $now-{0|2000}",
+];
+
+/// A feature that is of no use without another one.
+pub const NEEDS: &[(&str, &str)] = &[
+    ("REPLAY", "keep-body"),
+    ("QREAD", "keep-body"),
+    ("REDRIVE", "DEAD"),
+    ("NACK-DELAY", "NACK"),
+    ("FIND", "NACK-DELAY"),
+    ("FIND", "NACK"),
+    ("FOR", "WORKING"),
+    ("max-deliveries", "NACK"),
+    ("QUNBIND", "QBIND"),
+    ("CANCEL-KEY", "DEDUP"),
+];
+
+/// Features that promise fewer than two copies. The fault model has no loss of data together with them.
+pub const SINGLE_COPY: &[&str] = &["REPLICATE-1", "ASYNC", "DELJOB"];

@@ -1,0 +1,117 @@
+//! Records which nodes store each job, after every event that changes a node's jobs.
+//!
+//! The census reads what JSCAN shows. It supplies facts that the model has to explain, such as a job that is gone or has too
+//! few replicas. It does not read why the engine ended a job.
+
+use std::collections::BTreeSet;
+
+use disque::aof::{JobRecord, Record};
+use disque::engine::{Engine, Walk};
+use disque::types::extras::{ATTRIBUTES, DEAD_LETTER, GROUP, PREPARED, PRIORITY, Pairs};
+use disque::types::{JobId, JobImage};
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use super::MS;
+use super::history::{Job, Sample, from_unix_ms, text};
+use super::scenario::Nodes;
+
+#[derive(Default)]
+pub struct Census {
+    pub jobs: Vec<Job>,
+    /// The jobs of which a node has a copy.
+    pub live: BTreeSet<usize>,
+    /// The jobs that were prepared and not committed when they were first seen.
+    pub prepared: BTreeSet<usize>,
+    /// Two sides of a partition can give one ID to jobs with the same key and different bodies.
+    by_id: HashMap<JobId, Vec<usize>, FixedState>,
+    /// For each job, the number of the last scan that saw it, and whether it was queued.
+    seen: Vec<(u64, bool)>,
+    scans: u64,
+}
+
+impl Census {
+    pub fn scan(&mut self, node: usize, engine: &Engine, now: u64) {
+        self.scans += 1;
+        let mut walk = Walk::Start;
+        while matches!(walk, Walk::Start | Walk::Jobs(_)) {
+            walk = engine.walk(walk, usize::MAX, |record| {
+                if let Record::Job(JobRecord { image, .. }) = record {
+                    let index = self.index_of(image);
+                    self.seen[index] = (self.scans, image.state == JobRecord::QUEUED);
+                    if self.jobs[index].samples.last().is_none_or(|sample| sample.held == 0) {
+                        self.live.insert(index);
+                    }
+                }
+            });
+        }
+        self.update(node, now);
+    }
+
+    /// The node has lost its jobs.
+    pub fn clear(&mut self, node: usize, now: u64) {
+        self.scans += 1;
+        self.update(node, now);
+    }
+
+    fn update(&mut self, node: usize, now: u64) {
+        let with = |set: Nodes, is_in: bool| set & !(1 << node) | Nodes::from(is_in) << node;
+        self.live.retain(|index| {
+            let (scan, queued) = self.seen[*index];
+            let samples = &mut self.jobs[*index].samples;
+            let (last, is_here) = (samples.last().copied().unwrap_or_default(), scan == self.scans);
+            let next = Sample {
+                at: now,
+                held: with(last.held, is_here),
+                queued: with(last.queued, is_here && queued),
+            };
+            if (next.held, next.queued) != (last.held, last.queued) {
+                samples.push(next);
+            }
+            next.held != 0
+        });
+    }
+
+    fn index_of(&mut self, image: &JobImage<'_>) -> usize {
+        let known = self.by_id.entry(image.id).or_default();
+        // The jobs of a schedule share their body.
+        let due =
+            Pairs::new(image.extras.get(ATTRIBUTES).unwrap_or_default()).find(|(name, _)| *name == b"due");
+        let is_same = |job: &Job| {
+            job.body.as_bytes() == image.body.bytes()
+                && job.queue.as_bytes() == &*image.queue
+                && job.attribute("due").map(str::as_bytes) == due.map(|(_, time)| time)
+        };
+        if let Some(index) = known.iter().find(|index| is_same(&self.jobs[**index])) {
+            return *index;
+        }
+        let index = self.jobs.len();
+        known.push(index);
+        if image.extras.get(PREPARED).is_some() {
+            self.prepared.insert(index);
+        }
+        self.jobs.push(describe(image));
+        self.seen.push((0, false));
+        index
+    }
+}
+
+fn describe(image: &JobImage<'_>) -> Job {
+    let pairs = |tag| {
+        Pairs::new(image.extras.get(tag).unwrap_or_default()).map(|(name, value)| (text(name), text(value)))
+    };
+    Job {
+        id: text(&image.id.text()),
+        queue: text(&image.queue),
+        body: text(image.body.bytes()),
+        attributes: pairs(ATTRIBUTES).collect(),
+        group: image.extras.get(GROUP).map(text),
+        priority: image.extras.integer(PRIORITY).unwrap_or(0),
+        dead_from: pairs(DEAD_LETTER).find(|(name, _)| name == "from").map(|(_, queue)| queue),
+        created: from_unix_ms(image.ctime.millis().0),
+        expires: from_unix_ms(image.expires_at.0),
+        retry: image.retry.millis().0 * MS,
+        replicate: image.replicate,
+        samples: Vec::new(),
+    }
+}

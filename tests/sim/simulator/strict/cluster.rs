@@ -1,0 +1,178 @@
+//! The simulated cluster as the strict mode sees it: nodes that take requests, and a census of their jobs.
+
+use std::collections::BTreeMap;
+
+use disque::command::{self, Runs};
+use disque::engine::{ClientId, Engine};
+use disque::resp::RequestReader;
+
+use super::super::addresses::Addresses;
+use super::super::log::Wait;
+use super::super::plan::Plan;
+use super::super::process::{COMMANDS, FIRST_LOCAL_CLIENT, LocalReply};
+use super::super::resp;
+use super::super::trace::Talk;
+use super::super::world::{Part, World};
+use super::MS;
+use super::census::Census;
+use super::history::{Call, Reply, text};
+use super::scenario::Scenario;
+
+/// What changes whenever a node's set of jobs does.
+type Fingerprint = ([u64; 4], u64);
+
+/// A request whose client has no reply yet.
+struct Open {
+    /// Which process of the node got it.
+    life: u32,
+    hold: Option<Wait>,
+}
+
+pub struct Cluster {
+    pub world: World,
+    pub census: Census,
+    pub calls: Vec<Call>,
+    open: BTreeMap<usize, Open>,
+    /// The calls that have finished since the driver last looked.
+    pub finished: Vec<usize>,
+    /// For each node: process, steps and fingerprint at the last look.
+    looked: Vec<(u32, u64, Fingerprint)>,
+}
+
+impl Cluster {
+    pub fn new(scenario: &Scenario, talk: Talk, from: u64) -> Cluster {
+        let hosts = scenario.hosts();
+        let plan = Plan {
+            nodes: scenario.nodes,
+            joiners: hosts - scenario.nodes,
+            second_cluster: 0,
+            rc1: 0,
+            node_timeout_ms: scenario.node_timeout_ms,
+            addresses: Addresses::One,
+            latency: (scenario.latency / 4, scenario.latency),
+            loss_permille: 0,
+            drift_ppm: 0,
+            wall_skew: scenario.skew,
+            logs: vec![scenario.aof; hosts],
+            disk_latency: (50, 10 * MS),
+            rewrite_min: 1 << 20,
+            faults: Vec::new(),
+            ..Plan::draw(scenario.seed, 1)
+        };
+        let (mut world, _) = World::with_nodes(plan, talk, from);
+        for node in 0..scenario.nodes {
+            (0..node).for_each(|other| world.meet(other, node));
+        }
+        Cluster {
+            world,
+            census: Census::default(),
+            calls: Vec::new(),
+            open: BTreeMap::new(),
+            finished: Vec::new(),
+            looked: vec![Default::default(); hosts],
+        }
+    }
+
+    pub fn now(&self) -> u64 {
+        self.world.now
+    }
+
+    pub fn engine(&self, node: usize) -> Option<&Engine> {
+        self.world.nodes.get(node)?.engine.as_ref()
+    }
+
+    /// Whether the process runs and is not stalled.
+    pub fn responds(&self, node: usize) -> bool {
+        self.engine(node).is_some() && !self.world.nodes[node].is_busy()
+    }
+
+    /// Sends a request on a new connection. Returns the number of the call.
+    pub fn send(&mut self, node: usize, words: Vec<String>, after: Option<usize>) -> usize {
+        let (index, now) = (self.calls.len(), self.now());
+        let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+        let mut result = parse_error(&args).map(|error| (now, Reply::Invalid(error)));
+        self.open.insert(index, Open { life: self.world.nodes[node].life, hold: None });
+        if result.is_none() {
+            // A refusal of the shell arrives where the operator's replies do.
+            self.world.operator_reply = None;
+            self.world.request_as(ClientId(FIRST_LOCAL_CLIENT + index as u64), node, &args);
+            result = self.world.operator_reply.take().map(|bytes| (now, decode(&bytes)));
+        }
+        self.calls.push(Call { node, words, sent: now, result, finished: u64::MAX, answered: false, after });
+        self.looked[node].2 = Fingerprint::default();
+        self.observe();
+        index
+    }
+
+    /// Updates the census, and hands over the replies that wait for nothing more. Runs after every event.
+    pub fn observe(&mut self) {
+        let now = self.now();
+        for (node, state) in self.world.nodes.iter().enumerate() {
+            let looked = &mut self.looked[node];
+            let Some(engine) = &state.engine else { continue };
+            if (looked.0, looked.1) == (state.life, state.steps) {
+                continue;
+            }
+            let fingerprint = (engine.job_counts(), engine.memory_use().total() + 1);
+            if (looked.0, looked.2) != (state.life, fingerprint) {
+                self.census.scan(node, engine, now);
+            }
+            *looked = (state.life, state.steps, fingerprint);
+        }
+        for LocalReply { client, bytes, hold } in self.world.local_replies.drain(..) {
+            let index = (client.0 - FIRST_LOCAL_CLIENT) as usize;
+            let call = &mut self.calls[index];
+            assert!(call.result.is_none(), "two replies to {}", call.words.join(" "));
+            call.result = Some((now, decode(&bytes)));
+            self.open.entry(index).and_modify(|open| open.hold = hold);
+        }
+        self.open.retain(|index, open| {
+            let call = &mut self.calls[*index];
+            let state = &self.world.nodes[call.node];
+            let lives = state.runs() && state.life == open.life;
+            let is_released = |wait| lives && state.log.as_ref().is_some_and(|log| log.lets_go(wait));
+            call.answered = call.result.is_some() && open.hold.is_none_or(is_released);
+            if call.answered || !lives {
+                call.finished = now;
+                self.finished.push(*index);
+            }
+            lives && !call.answered
+        });
+    }
+
+    /// Makes the next look at each node a full one, in case two changes have cancelled out in its fingerprint.
+    pub fn distrust_fingerprints(&mut self) {
+        self.looked.iter_mut().for_each(|looked| looked.2 = Fingerprint::default());
+    }
+
+    /// SHUTDOWN: the AOF is written to its end, and what waited for that is sent.
+    pub fn shut_down(&mut self, node: usize) {
+        let life = self.world.nodes[node].life;
+        // Each turn is one call of the disk, and a full disk never gets done.
+        for _ in 0..8 {
+            if self.world.nodes[node].log.as_ref().is_some_and(|log| log.writer_busy || log.writer_has_work())
+            {
+                self.world.disk_event(node, life, Part::Writer);
+            }
+        }
+        self.observe();
+        self.world.end_process(node, true);
+    }
+}
+
+fn decode(bytes: &[u8]) -> Reply {
+    Reply::of(&resp::parse(bytes).expect("a reply is complete").0)
+}
+
+/// Why the request does not reach the engine, if it does not.
+pub fn parse_error(args: &[&[u8]]) -> Option<String> {
+    let bytes = resp::request(args);
+    let mut reader = RequestReader::new();
+    reader.next(&bytes).expect("the request is well-formed");
+    let args = reader.args(&bytes);
+    match command::resolve(&COMMANDS, &args).map(|spec| spec.runs) {
+        Ok(Runs::InEngine(parse)) => parse(args).err().map(|error| text(&error.text())),
+        Ok(_) => Some("ERR the command runs outside the engine".to_owned()),
+        Err(error) => Some(text(&error.text())),
+    }
+}

@@ -1,0 +1,227 @@
+//! Routine operations and faults: which there are, and which were in effect when, at which nodes.
+
+use disque::aof::SyncPolicy;
+
+use super::scenario::Nodes;
+use super::{MS, SECOND};
+
+/// Within this time a message reaches every node of a healthy cluster, and its record reaches the disk.
+pub const PROPAGATION: u64 = 500 * MS;
+/// Stands for every node.
+pub const ALL_NODES: Nodes = Nodes::MAX;
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident = $name:literal,)+) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Kind {
+            $($(#[$doc])* $kind,)+
+        }
+
+        impl Kind {
+            pub const ALL: &[Kind] = &[$(Kind::$kind,)+];
+
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Kind::$kind => $name,)+
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// SHUTDOWN and start, with an AOF.
+    Restart = "restart",
+    /// The node is drained, restarted and put back into service.
+    Drain = "drain",
+    /// A drain that the operator calls off.
+    Leave = "leave",
+    /// The node is drained, forgotten and stopped.
+    Remove = "remove",
+    Join = "join",
+    /// BGREWRITEAOF.
+    Rewrite = "rewrite",
+    /// kill -9.
+    Crash = "crash",
+    /// The same between two effects of one engine step.
+    CrashMidStep = "crash-mid-step",
+    PowerLoss = "power-loss",
+    /// All machines lose power at once, with `appendfsync always`.
+    Blackout = "blackout",
+    /// The node comes back without its AOF.
+    DiskLoss = "disk-loss",
+    /// The machine never comes back, and the operator has it forgotten.
+    NodeLoss = "node-loss",
+    /// The nodes named cannot talk to the others.
+    Partition = "partition",
+    /// The first node's packets do not reach the others named.
+    OneWay = "one-way",
+    LinkReset = "link-reset",
+    /// 700 ms more latency between the first node and the others named.
+    Latency = "latency",
+    /// SIGSTOP.
+    Stall = "stall",
+    DiskFull = "disk-full",
+    /// 80 % of `maxmemory` are in use.
+    MemoryHigh = "memory-high",
+    /// 97 % are.
+    MemoryFull = "memory-full",
+}
+
+impl Kind {
+    pub fn is_routine(self) -> bool {
+        matches!(self, Kind::Restart | Kind::Drain | Kind::Leave | Kind::Remove | Kind::Join | Kind::Rewrite)
+    }
+
+    /// Whether it stops a process or changes the membership. The fault model has one of these at a time.
+    pub fn is_exclusive(self) -> bool {
+        self.is_crash() || (self.is_routine() && self != Kind::Rewrite)
+    }
+
+    pub fn is_crash(self) -> bool {
+        use Kind::{Blackout, Crash, CrashMidStep, DiskLoss, NodeLoss, PowerLoss};
+        matches!(self, Crash | CrashMidStep | PowerLoss | Blackout | DiskLoss | NodeLoss)
+    }
+
+    pub fn drains(self) -> bool {
+        matches!(self, Kind::Drain | Kind::Leave | Kind::Remove)
+    }
+
+    /// Whether the node may lose what it has confirmed.
+    pub fn loses_data(self, aof: Option<SyncPolicy>) -> bool {
+        match self {
+            Kind::DiskLoss | Kind::NodeLoss => true,
+            Kind::Crash | Kind::CrashMidStep => aof.is_none(),
+            Kind::PowerLoss => aof != Some(SyncPolicy::Always),
+            _ => false,
+        }
+    }
+
+    /// Whether the fault model has it with this kind of persistence.
+    pub fn applies_to(self, aof: Option<SyncPolicy>) -> bool {
+        match self {
+            Kind::Blackout => aof == Some(SyncPolicy::Always),
+            Kind::Restart | Kind::Rewrite | Kind::DiskLoss | Kind::DiskFull => aof.is_some(),
+            _ => true,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Disruption {
+    pub kind: Kind,
+    pub node: usize,
+    /// All nodes that it names, `node` included.
+    pub nodes: Nodes,
+    pub from: u64,
+    /// `u64::MAX` while it lasts.
+    pub until: u64,
+    pub loses_data: bool,
+}
+
+impl Disruption {
+    /// When the nodes have reconnected and caught up. TCP retransmits at intervals as long as the outage was.
+    pub fn recovered(&self) -> u64 {
+        let outage = self.until - self.from;
+        let recovery = match self.kind {
+            Kind::Partition | Kind::OneWay | Kind::PowerLoss | Kind::Blackout => {
+                outage.saturating_add(3 * SECOND)
+            }
+            Kind::DiskFull => outage.saturating_add(2 * SECOND),
+            _ => 2 * SECOND,
+        };
+        self.until.saturating_add(recovery)
+    }
+
+    pub fn overlaps(&self, from: u64, to: u64) -> bool {
+        self.from <= to && self.recovered() >= from
+    }
+
+    /// Whether it hits one of these nodes, or a link between two of them.
+    pub fn affects(&self, nodes: Nodes) -> bool {
+        let inside = nodes & self.nodes;
+        match self.kind {
+            Kind::Partition => inside != 0 && inside != nodes,
+            Kind::OneWay | Kind::LinkReset | Kind::Latency => {
+                inside & (1 << self.node) != 0 && inside.count_ones() > 1
+            }
+            _ => inside != 0,
+        }
+    }
+}
+
+/// The schedule as it was carried out.
+#[derive(Clone, Debug, Default)]
+pub struct Timeline {
+    pub entries: Vec<Disruption>,
+    /// From when on how many members there were that did not leave.
+    pub staying: Vec<(u64, u32)>,
+    /// How long a healthy cluster may take to restore missing replicas.
+    pub repair_time: u64,
+}
+
+impl Timeline {
+    pub fn during(&self, from: u64, to: u64) -> impl Iterator<Item = &Disruption> {
+        self.entries.iter().filter(move |entry| entry.overlaps(from, to))
+    }
+
+    /// Whether neither a fault nor a routine operation was in effect.
+    pub fn is_quiet(&self, from: u64, to: u64) -> bool {
+        self.during(from, to).next().is_none()
+    }
+
+    /// Whether a fault affected these nodes. Routine operations are no faults.
+    pub fn has_fault(&self, nodes: Nodes, from: u64, to: u64) -> bool {
+        self.during(from, to).any(|entry| !entry.kind.is_routine() && entry.affects(nodes))
+    }
+
+    /// How many of these nodes lost data.
+    pub fn data_losses(&self, nodes: Nodes, from: u64, to: u64) -> u32 {
+        self.during(from, to).filter(|entry| entry.loses_data && entry.affects(nodes)).count() as u32
+    }
+
+    /// Whether a node may have forgotten the end of a job: it lost data, evicted, or crashed while its disk was full.
+    pub fn may_forget(&self, nodes: Nodes, from: u64, to: u64) -> bool {
+        let had = |test: &dyn Fn(Kind) -> bool| {
+            self.during(from, to).any(|entry| test(entry.kind) && entry.affects(nodes))
+        };
+        self.data_losses(nodes, from, to) > 0
+            || had(&|kind| kind == Kind::MemoryFull)
+            || (had(&|kind| kind == Kind::DiskFull) && had(&Kind::is_exclusive))
+    }
+
+    /// The end of the first quiet period of this length from `at` on.
+    pub fn quiet_for(&self, length: u64, mut at: u64) -> u64 {
+        while let Some(end) = self.during(at, at.saturating_add(length)).map(Disruption::recovered).max() {
+            if end == u64::MAX {
+                return end;
+            }
+            at = end + 1;
+        }
+        at.saturating_add(length)
+    }
+
+    /// When all nodes know what one of them knew at `at`.
+    pub fn settled(&self, at: u64) -> u64 {
+        self.quiet_for(PROPAGATION, at)
+    }
+
+    /// The last time up to `at` at which all replicas had to be there.
+    pub fn last_repaired(&self, mut at: u64) -> u64 {
+        while let Some(start) =
+            self.during(at.saturating_sub(self.repair_time), at).map(|entry| entry.from).min()
+        {
+            if start == 0 {
+                return 0;
+            }
+            at = start - 1;
+        }
+        at
+    }
+
+    /// The fewest members that did not leave, at any time in between.
+    pub fn fewest_staying(&self, from: u64, to: u64) -> u32 {
+        let first = self.staying.iter().rposition(|(at, _)| *at <= from).unwrap_or(0);
+        self.staying[first..].iter().filter(|(at, _)| *at <= to).map(|(_, count)| *count).min().unwrap_or(0)
+    }
+}

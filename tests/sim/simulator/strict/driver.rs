@@ -1,0 +1,367 @@
+//! Plays a scenario. Then it leaves the cluster alone for repair, lifts all limits, and has workers finish every job.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::super::clock::WALL_AT_START;
+use super::super::trace::Talk;
+use super::cluster::Cluster;
+use super::history::{Call, History, Reply};
+use super::operator::{Operator, Order};
+use super::scenario::{Action, Command, FollowUp, Scenario, Session, nodes_in};
+use super::{MS, SECOND, Violation};
+
+/// How often the operator looks at what is under way.
+const TICK: u64 = 20 * MS;
+/// Two default leases and a hand-off: after so long with idle workers, a job that is left is stuck.
+const FINISH_WITHIN: u64 = 700 * SECOND;
+/// More jobs or events than this mean that the cluster makes work for itself without end.
+const MOST_JOBS: usize = 5000;
+const MOST_EVENTS: u64 = 3_000_000;
+
+/// The next request of a client.
+#[derive(Clone)]
+struct Task {
+    session: Rc<Session>,
+    node: usize,
+    rounds_left: u32,
+    follow_up: Option<Following>,
+    /// The request once more, after a lost connection.
+    repeat: Option<Vec<String>>,
+}
+
+#[derive(Clone)]
+struct Following {
+    index: usize,
+    call: usize,
+    job: String,
+    token: i64,
+}
+
+enum Item {
+    Request(Task),
+    Disrupt(Order),
+}
+
+pub struct Driver {
+    cluster: Cluster,
+    operator: Operator,
+    agenda: BTreeMap<(u64, u64), Item>,
+    sequence: u64,
+    waiting: BTreeMap<usize, Task>,
+    bodies: u64,
+    violations: Vec<Violation>,
+}
+
+impl Driver {
+    pub fn new(scenario: &Scenario, talk: Talk, from: u64) -> Driver {
+        let mut driver = Driver {
+            cluster: Cluster::new(scenario, talk, from),
+            operator: Operator::new(scenario),
+            agenda: BTreeMap::new(),
+            sequence: 0,
+            waiting: BTreeMap::new(),
+            bodies: 0,
+            violations: Vec::new(),
+        };
+        for step in &scenario.steps {
+            let (at, node) = (step.at_ms * MS, step.node);
+            match step.action {
+                Action::Client(ref session) => driver.start(at, node, session.clone()),
+                Action::Disrupt { kind, lasts_ms, others } => {
+                    driver.schedule(at, Item::Disrupt(Order { kind, node, others, lasts: lasts_ms * MS }));
+                }
+            }
+        }
+        driver
+    }
+
+    pub fn run(&mut self) {
+        self.run_while(|driver| !driver.agenda.is_empty() || !driver.operator.is_idle());
+        let settled = self.operator.timeline.settled(self.cluster.now());
+        self.run_while(|driver| driver.cluster.now() < settled);
+        self.for_each_call(|call| {
+            (call.name() == "CRON" && call.word(1) == "SET").then(|| format!("CRON DEL {}", call.word(2)))
+        });
+        let timeline = &self.operator.timeline;
+        let repaired =
+            if timeline.entries.is_empty() { settled } else { settled + timeline.repair_time } + 2 * SECOND;
+        self.run_while(|driver| driver.cluster.now() < repaired);
+        self.lift_limits();
+        self.finish_jobs();
+        self.ask_about_results();
+        let limit = self.cluster.now() + 90 * SECOND;
+        self.run_while(|driver| {
+            !(driver.agenda.is_empty() && driver.waiting.is_empty()) && driver.cluster.now() < limit
+        });
+        (0..self.cluster.world.nodes.len()).for_each(|node| self.cluster.world.audit(node));
+    }
+
+    /// Whether the run was given up. Its history is then incomplete.
+    pub fn has_failed(&self) -> bool {
+        !self.violations.is_empty() || !self.cluster.world.ledger.violations.is_empty()
+    }
+
+    pub fn fail(&mut self, kind: &'static str, text: String) {
+        self.violations.push(Violation { kind, at: self.cluster.now(), body: None, text });
+    }
+
+    pub fn into_history(self) -> History {
+        let Driver { cluster: Cluster { world, census, calls, .. }, operator, mut violations, .. } = self;
+        violations.extend(world.ledger.violations.into_iter().map(|found| Violation {
+            kind: "engine-invariant",
+            at: found.at,
+            body: None,
+            text: format!("{}: {}", found.kind, found.text),
+        }));
+        violations.extend(operator.violations);
+        let (jobs, timeline, aof) = (census.jobs, operator.timeline, world.plan.logs[0]);
+        History { calls, jobs, timeline, aof, end: world.now, violations }
+    }
+
+    fn run_while(&mut self, condition: impl Fn(&Driver) -> bool) {
+        while condition(self) && !self.has_failed() {
+            let tick = (self.cluster.now() / TICK + 1) * TICK;
+            loop {
+                let next = self.agenda.first_key_value().map_or(u64::MAX, |((at, _), _)| *at);
+                if self.cluster.world.run_next(next.min(tick)) {
+                    self.cluster.observe();
+                } else if next <= tick {
+                    self.cluster.world.now = next;
+                    match self.agenda.pop_first().expect("the agenda has an item").1 {
+                        Item::Request(task) => self.send(task),
+                        Item::Disrupt(order) => self.operator.order(&mut self.cluster, order),
+                    }
+                } else {
+                    break;
+                }
+                self.continue_sessions();
+                if self.cluster.census.jobs.len() > MOST_JOBS || self.cluster.world.events_done > MOST_EVENTS
+                {
+                    return self.fail("runaway", format!("{} jobs so far", self.cluster.census.jobs.len()));
+                }
+            }
+            self.cluster.world.now = tick;
+            if tick.is_multiple_of(SECOND / 2) {
+                self.cluster.distrust_fingerprints();
+            }
+            if !self.operator.is_idle() {
+                self.operator.poll(&mut self.cluster);
+                self.continue_sessions();
+            }
+        }
+    }
+
+    fn schedule(&mut self, at: u64, item: Item) {
+        self.sequence += 1;
+        self.agenda.insert((at, self.sequence), item);
+    }
+
+    fn start(&mut self, at: u64, node: usize, session: Session) {
+        let task = Task {
+            node,
+            rounds_left: session.rounds,
+            follow_up: None,
+            repeat: None,
+            session: Rc::new(session),
+        };
+        (0..task.session.connections).for_each(|_| self.schedule(at, Item::Request(task.clone())));
+    }
+
+    fn send(&mut self, mut task: Task) {
+        let session = Rc::clone(&task.session);
+        let step = task.follow_up.as_ref().map(|following| &session.follow_ups[following.index]);
+        let command = step.map_or(&session.command, |step| &step.command);
+        // Only the node that delivered a job is sure to know its lease, so its worker waits for that node.
+        let stays =
+            step.is_some() && command.words().any(|word| matches!(word, "TOKEN" | "WORKING" | "NACK"));
+        let wanted = step.and_then(|step| step.node).unwrap_or(task.node);
+        let Some(node) = self.route(wanted, stays) else {
+            let is_joining =
+                self.cluster.engine(wanted).is_some() && self.operator.is_joining(&self.cluster, wanted);
+            return self
+                .schedule(self.cluster.now() + if is_joining { MS } else { TICK }, Item::Request(task));
+        };
+        let words = task
+            .repeat
+            .take()
+            .unwrap_or_else(|| command.words().map(|word| self.substitute(word, &task)).collect());
+        if step.is_none() {
+            task.node = node;
+        }
+        let call = self.cluster.send(node, words, task.follow_up.as_ref().map(|following| following.call));
+        self.waiting.insert(call, task);
+    }
+
+    /// The node that takes a request for `wanted`. `None`: the client waits.
+    fn route(&self, wanted: usize, stays: bool) -> Option<usize> {
+        let members = self.operator.members;
+        let is_member = members & (1 << wanted) != 0;
+        if self.operator.is_joining(&self.cluster, wanted) {
+            return None;
+        }
+        if is_member && (stays || self.cluster.engine(wanted).is_some()) {
+            return self.cluster.responds(wanted).then_some(wanted);
+        }
+        let serves =
+            |node: &usize| self.cluster.responds(*node) && !self.operator.is_joining(&self.cluster, *node);
+        nodes_in(members).filter(serves).min_by_key(|node| node.wrapping_sub(wanted))
+    }
+
+    fn substitute(&mut self, word: &str, task: &Task) -> String {
+        match (word, &task.follow_up) {
+            ("$job", Some(following)) => following.job.clone(),
+            ("$token", Some(following)) => following.token.to_string(),
+            ("$body", _) => {
+                self.bodies += 1;
+                format!("j{:03}", self.bodies)
+            }
+            _ => match word.strip_prefix("$now").and_then(|offset| offset.parse().ok()) {
+                Some(offset) => {
+                    ((WALL_AT_START + self.cluster.now()) / MS).saturating_add_signed(offset).to_string()
+                }
+                None => word.replace('_', " "),
+            },
+        }
+    }
+
+    fn continue_sessions(&mut self) {
+        for index in std::mem::take(&mut self.cluster.finished) {
+            let Some(task) = self.waiting.remove(&index) else { continue };
+            let (now, call) = (self.cluster.now(), &self.cluster.calls[index]);
+            if let Some(following) = task.follow_up.clone() {
+                if !call.answered && call.name() == "ACKJOB" {
+                    let repeat = Some(call.words.clone());
+                    self.schedule(now + TICK, Item::Request(Task { repeat, ..task }));
+                } else {
+                    self.follow(&task, Following { index: following.index + 1, ..following });
+                }
+                continue;
+            }
+            let jobs = jobs_in(call);
+            let busy = if jobs.is_empty() {
+                200
+            } else {
+                1 + task.session.follow_ups.iter().map(|next| next.after_ms).sum::<u64>()
+            };
+            for (job, token) in jobs {
+                self.follow(&task, Following { index: 0, call: index, job, token });
+            }
+            if task.rounds_left > 1 {
+                self.schedule(
+                    now + busy * MS,
+                    Item::Request(Task { rounds_left: task.rounds_left - 1, ..task }),
+                );
+            }
+        }
+    }
+
+    fn follow(&mut self, task: &Task, following: Following) {
+        if let Some(next) = task.session.follow_ups.get(following.index) {
+            let at = self.cluster.now() + next.after_ms * MS;
+            self.schedule(at, Item::Request(Task { follow_up: Some(following), ..task.clone() }));
+        }
+    }
+
+    fn request(&mut self, node: usize, line: &str) {
+        self.start(self.cluster.now(), node, Session::once(Command::of(line)));
+    }
+
+    /// Sends the request that `answer` makes of each earlier call to the same node, without repetitions.
+    fn for_each_call(&mut self, answer: impl Fn(&Call) -> Option<String>) {
+        let lines: BTreeSet<_> =
+            self.cluster.calls.iter().filter_map(|call| Some((call.node, answer(call)?))).collect();
+        lines.iter().for_each(|(node, line)| self.request(*node, line));
+    }
+
+    fn lift_limits(&mut self) {
+        self.for_each_call(|call| (call.name() == "PAUSE").then(|| format!("PAUSE {} none", call.word(1))));
+        for (field, value) in [("pause", "none"), ("rate", "0"), ("in-flight", "0")] {
+            self.for_each_call(|call| match call.name() {
+                "QCONF" if call.word(1) == "SET" && call.has(field) => {
+                    Some(format!("QCONF SET {} {field} {value}", call.word(2)))
+                }
+                "PAUSE" if field == "pause" && call.has("bcast") => {
+                    Some(format!("PAUSE {} none bcast", call.word(1)))
+                }
+                _ => None,
+            });
+        }
+    }
+
+    /// Commits the prepared jobs, cancels those that are due in days, and acknowledges all others.
+    fn finish_jobs(&mut self) {
+        let start = self.cluster.now();
+        let (mut handled, mut busy_at) = (BTreeSet::new(), start);
+        while self.cluster.now() < (busy_at + 2 * SECOND).min(start + FINISH_WITHIN) && !self.has_failed() {
+            let (now, mut queues) = (self.cluster.now(), BTreeSet::new());
+            for index in self.cluster.census.live.clone() {
+                let job = &self.cluster.census.jobs[index];
+                let sample = job.at(now);
+                // An at-most-once job that is not queued by now has been delivered, or never will be.
+                if job.retry > 0 || sample.queued != 0 || now < job.born().max(start) + 10 * SECOND {
+                    queues.insert(job.queue.clone());
+                }
+                if handled.insert(index)
+                    && let Some(line) = self.last_word_on(index)
+                {
+                    self.request(sample.held.trailing_zeros() as usize, &line);
+                }
+            }
+            if !queues.is_empty() {
+                busy_at = now;
+                let line = format!("GETJOB TIMEOUT 900 COUNT 50 FROM {}", Vec::from_iter(queues).join(" "));
+                let ack = FollowUp { after_ms: 1, node: None, command: Command::of("ACKJOB $job") };
+                let worker =
+                    Session { follow_ups: vec![ack], rounds: 2, ..Session::once(Command::of(&line)) };
+                let node = (now / (8 * SECOND)) as usize % self.cluster.world.nodes.len();
+                self.start(now, node, worker);
+            }
+            self.run_while(|driver| driver.cluster.now() < now + SECOND / 2);
+        }
+    }
+
+    fn last_word_on(&self, index: usize) -> Option<String> {
+        let job = &self.cluster.census.jobs[index];
+        let calls = &self.cluster.calls;
+        let is_far = |call: &Call| {
+            let at = super::history::option(&call.words, "AT").and_then(|at| at.parse::<u64>().ok());
+            call.words.iter().any(|word| word == "2d")
+                || at.is_some_and(|at| at * MS > WALL_AT_START + 86_400 * SECOND)
+        };
+        let is_committed = |call: &Call| {
+            call.name() == "ENQUEUE"
+                && call.word(1) == job.id
+                && call.reply() == Some(&Reply::Int(1))
+                && self.operator.timeline.is_quiet(call.sent, call.finished + SECOND)
+        };
+        if calls.iter().any(|call| call.words.contains(&job.body) && is_far(call)) {
+            return Some(format!("CANCEL {}", job.id));
+        }
+        let is_open = self.cluster.census.prepared.contains(&index) && !calls.iter().any(is_committed);
+        is_open.then(|| format!("ENQUEUE {}", job.id))
+    }
+
+    fn ask_about_results(&mut self) {
+        self.for_each_call(|call| {
+            (call.name() == "REPLAY").then(|| format!("REPLAY {} STATE", call.word(1)))
+        });
+        self.for_each_call(|call| {
+            call.has("RESULT").then(|| format!("WAITJOB TIMEOUT 3000 {}", call.word(1)))
+        });
+    }
+}
+
+/// The jobs, with their tokens, for which a call's follow-ups are sent. A reply without jobs has them sent once.
+fn jobs_in(call: &Call) -> Vec<(String, i64)> {
+    let reply = call.reply().unwrap_or(&Reply::Nil);
+    match call.name() {
+        "GETJOB" => reply
+            .items()
+            .iter()
+            .filter_map(|row| Some((row.text_at(1)?.to_owned(), row.token().unwrap_or(0))))
+            .collect(),
+        "ADDJOB" | "ADDJOBS" => reply.ids().into_iter().map(|id| (id.to_owned(), 0)).collect(),
+        _ => vec![(String::new(), 0)],
+    }
+}

@@ -1,0 +1,418 @@
+//! Draws a scenario from a seed: a random subset of the catalog's features, used together on a few queues.
+
+use std::collections::BTreeSet;
+
+use disque::aof::SyncPolicy;
+use disque::command::COMMANDS as COMMAND_TABLE;
+
+use super::super::chance::Chance;
+use super::catalog::{COMMANDS, CONFLICTS, NEEDS, OPTIONS, PLANNED, POLICIES, Role, SINGLE_COPY};
+use super::disruption::Kind;
+use super::scenario::{Action, Clause, Command, FollowUp, Nodes, Scenario, Session, Step};
+
+/// The nodes have met by then.
+const CONFIGURE_AT: u64 = 2000;
+const LOAD_AT: u64 = 3000;
+const QUEUES: [&str; 3] = ["m.a", "m.b", "n"];
+const MOST_HOSTS: usize = 7;
+
+/// Restricts what is drawn.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// No faults, only routine operations.
+    pub routine: bool,
+    /// If given, every run has exactly these features, operations and faults.
+    pub only: Option<Vec<String>>,
+    /// Every run has these.
+    pub with: Vec<String>,
+    pub without: Vec<String>,
+    pub most_nodes: Option<usize>,
+}
+
+/// The names that a [`Selection`] takes.
+pub fn features() -> BTreeSet<&'static str> {
+    let mut features: BTreeSet<&str> = COMMANDS.iter().map(|row| row.0).collect();
+    features.extend(OPTIONS.iter().map(|row| row.0));
+    features.extend(POLICIES.iter().map(|row| first_word(row)));
+    features.extend(Kind::ALL.iter().map(|kind| kind.name()));
+    features.remove("");
+    features
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(' ').next().unwrap_or_default()
+}
+
+fn is_implemented(feature: &str) -> bool {
+    let mut arguments = COMMAND_TABLE.iter().flat_map(|spec| spec.arguments());
+    !PLANNED.contains(&feature) || arguments.any(|argument| argument.token == Some(feature))
+}
+
+pub fn generate(seed: u64, selection: &Selection) -> Scenario {
+    let mut chance = Chance::new(seed).split(29);
+    let always = Some(SyncPolicy::Always);
+    let scenario = Scenario {
+        seed,
+        nodes: chance.pick(&[3, 3, 3, 4, 4, 5, 5, 6, 7]).min(selection.most_nodes.unwrap_or(7).max(3)),
+        aof: chance.pick(&[None, always, always, Some(SyncPolicy::EverySecond), Some(SyncPolicy::No)]),
+        node_timeout_ms: chance.pick(&[1000, 2000, 2000, 5000, 15_000]),
+        latency: chance.pick(&[200, 2000, 2000, 20_000]),
+        skew: chance.pick(&[0, 0, 10_000]),
+        steps: Vec::new(),
+    };
+    let enabled = draw_features(&mut chance, selection, scenario.aof);
+    let mut generator = Generator {
+        duration: chance.between(8000, 30_000),
+        option_rate: chance.pick(&[250, 500, 800]),
+        queues: QUEUES[..chance.between(2, 3) as usize].to_vec(),
+        hosts: scenario.nodes,
+        queue: "",
+        other: "",
+        chance,
+        enabled,
+        scenario,
+    };
+    generator.disruptions();
+    generator.configuration();
+    generator.load();
+    generator.scenario.steps.sort_by_key(|step| step.at_ms);
+    generator.scenario
+}
+
+fn draw_features(
+    chance: &mut Chance,
+    selection: &Selection,
+    aof: Option<SyncPolicy>,
+) -> BTreeSet<&'static str> {
+    let kind_of = |feature: &str| Kind::ALL.iter().copied().find(|kind| kind.name() == feature);
+    let named = |list: &[String], feature: &str| list.iter().any(|name| name == feature);
+    let share = chance.pick(&[80, 150, 300, 600]);
+    let routine_share = chance.pick(&[0, 300, 600]) + if selection.routine { 200 } else { 0 };
+    let fault_share = chance.pick(&[0, 100, 200, 400]);
+    let mut enabled = BTreeSet::from([""]);
+    for feature in features() {
+        // A stream per feature, so that a new row in the catalog leaves the other features of a seed as they are.
+        let mut own = feature.bytes().fold(chance.split(1), |stream, byte| stream.split(u64::from(byte)));
+        let drawn = own.permille(match kind_of(feature) {
+            Some(kind) if kind.is_routine() => routine_share,
+            Some(_) => fault_share,
+            None => share,
+        });
+        if selection.only.as_ref().map_or(drawn, |only| named(only, feature))
+            || named(&selection.with, feature)
+        {
+            enabled.insert(feature);
+        }
+    }
+    for (feature, needed) in NEEDS {
+        if enabled.contains(feature) {
+            enabled.insert(needed);
+        }
+    }
+    enabled.retain(|feature| {
+        let fits = kind_of(feature)
+            .is_none_or(|kind| kind.applies_to(aof) && (kind.is_routine() || !selection.routine));
+        fits && is_implemented(feature)
+            && !named(&selection.without, feature)
+            && (*feature != "SYNC" || aof.is_some())
+    });
+    if Kind::ALL.iter().any(|kind| kind.loses_data(aof) && enabled.contains(kind.name())) {
+        enabled.retain(|feature| !SINGLE_COPY.contains(feature));
+    }
+    enabled
+}
+
+struct Generator {
+    chance: Chance,
+    scenario: Scenario,
+    enabled: BTreeSet<&'static str>,
+    /// Of the load, in milliseconds.
+    duration: u64,
+    /// In how many of 1,000 commands an enabled option appears.
+    option_rate: u64,
+    queues: Vec<&'static str>,
+    hosts: usize,
+    /// What `<queue>` and `<other>` stand for in the step at hand.
+    queue: &'static str,
+    other: &'static str,
+}
+
+impl Generator {
+    /// A quarter of all steps fall into an operation or a fault, or come just before it.
+    fn time(&mut self) -> u64 {
+        let spans = self.scenario.steps.iter().filter_map(|step| match step.action {
+            Action::Disrupt { lasts_ms, .. } => Some((step.at_ms, lasts_ms)),
+            Action::Client(_) => None,
+        });
+        let spans: Vec<(u64, u64)> = spans.collect();
+        if spans.is_empty() || self.chance.permille(750) {
+            return LOAD_AT + self.chance.below(self.duration);
+        }
+        let (start, lasts) = self.chance.pick(&spans);
+        (start - 500 + self.chance.below(lasts.min(3000) + 1000)).max(LOAD_AT)
+    }
+
+    fn node(&mut self) -> usize {
+        self.chance.below(self.hosts as u64) as usize
+    }
+
+    fn push(&mut self, at_ms: u64, node: usize, action: Action) {
+        self.scenario.steps.push(Step { at_ms, node, action });
+    }
+
+    fn disruptions(&mut self) {
+        let kinds: Vec<Kind> =
+            Kind::ALL.iter().copied().filter(|kind| self.enabled.contains(kind.name())).collect();
+        if kinds.is_empty() {
+            return;
+        }
+        let (mut at, mut node) = (self.time(), self.node());
+        for _ in 0..self.chance.between(1, 6) {
+            let kind = self.chance.pick(&kinds);
+            // Faults that overlap at one node are the hard cases.
+            (at, node) = if self.chance.permille(300) {
+                (at + self.chance.spread(1, 2000), node)
+            } else {
+                (self.time(), self.node())
+            };
+            let lasts_ms = self.chance.spread(100, if kind.is_routine() { 4000 } else { 12_000 });
+            let others = match kind {
+                Kind::OneWay | Kind::LinkReset | Kind::Latency => {
+                    self.chance.between(1, (1 << self.hosts) - 1)
+                }
+                Kind::Partition | Kind::MemoryHigh if self.chance.permille(500) => {
+                    self.chance.below(1 << self.hosts)
+                }
+                _ => 0,
+            } as Nodes;
+            let action = Action::Disrupt { kind, lasts_ms, others: others & !(1 << node) };
+            match kind {
+                Kind::Join if self.hosts < MOST_HOSTS => self.join(at, action),
+                Kind::Join => {}
+                Kind::Restart | Kind::Drain if self.chance.permille(250) => {
+                    (0..self.hosts).for_each(|node| self.push(at, node, action.clone()));
+                }
+                _ => self.push(at, node, action),
+            }
+        }
+    }
+
+    /// A node joins, and producers use it at once.
+    fn join(&mut self, at: u64, action: Action) {
+        let node = self.hosts;
+        self.hosts += 1;
+        self.push(at, node, action);
+        for _ in 0..2 {
+            let session = self.producer();
+            self.push(at + 1, node, Action::Client(session));
+        }
+    }
+
+    fn configuration(&mut self) {
+        let policies = POLICIES.iter().filter(|row| self.enabled.contains(first_word(row)));
+        let mut templates: Vec<String> = policies.map(|row| format!("QCONF SET <target> {row}")).collect();
+        templates.extend(self.templates(Role::Configure).into_iter().map(str::to_owned));
+        let loses_data = Kind::ALL
+            .iter()
+            .any(|kind| kind.loses_data(self.scenario.aof) && self.enabled.contains(kind.name()));
+        for template in templates {
+            for round in 0..self.chance.pick(&[1, 1, 2, 3]) {
+                self.choose_queues();
+                let template = if loses_data {
+                    template.replace("replicate {1|", "replicate {")
+                } else {
+                    template.clone()
+                };
+                let command = self.command(&template);
+                let is_early = self.chance.permille(if round == 0 { 850 } else { 400 });
+                let at = if is_early { CONFIGURE_AT + self.chance.below(200) } else { self.time() };
+                let node = self.chance.below(self.scenario.nodes as u64) as usize;
+                self.push(at, node, Action::Client(Session::once(command)));
+            }
+        }
+    }
+
+    fn load(&mut self) {
+        let producers = self.chance.spread(8, 40);
+        let consumers = self.chance.spread(3, 30);
+        let operators = (self.templates(Role::Operate).len() as u64 * 2).min(12);
+        let inspectors = self.templates(Role::Inspect).len() as u64;
+        for (role, count) in [
+            (Role::Produce, producers),
+            (Role::Consume, consumers),
+            (Role::Operate, operators),
+            (Role::Inspect, inspectors),
+        ] {
+            let (mut at, mut node) = (self.time(), self.node());
+            for _ in 0..count {
+                // Some commands follow each other closely, so that they race.
+                at =
+                    if self.chance.permille(300) { at + self.chance.spread(1, 500) - 1 } else { self.time() };
+                let session = match role {
+                    Role::Produce => self.producer(),
+                    Role::Consume => self.worker(),
+                    _ => self.operator(role),
+                };
+                // An operator who repeats a command does so at the same node.
+                node = if role == Role::Operate && self.chance.permille(500) { node } else { self.node() };
+                self.push(at, node, Action::Client(session));
+            }
+        }
+    }
+
+    fn producer(&mut self) -> Session {
+        self.choose_queues();
+        let mut session = Session::once(self.draw(Role::Produce).expect("ADDJOB is always enabled"));
+        if self.chance.permille(120) {
+            session.connections = self.chance.between(2, 8) as u32;
+        }
+        if session.command.words().any(|word| word == "PREPARED") {
+            let answers: [&[&str]; 5] =
+                [&[], &["CANCEL"], &["ENQUEUE"], &["ENQUEUE"], &["ENQUEUE", "ENQUEUE"]];
+            for answer in self.chance.pick(&answers) {
+                let next = self.follow_up(Command::of(&format!("{answer} $job")), 4000, 200);
+                session.follow_ups.push(next);
+            }
+        } else if self.chance.permille(300)
+            && let Some(command) = self.draw(Role::AfterAdd)
+        {
+            let next = self.follow_up(command, 6000, 300);
+            session.follow_ups.push(next);
+        }
+        session
+    }
+
+    fn worker(&mut self) -> Session {
+        self.choose_queues();
+        let template = self.template(Role::Consume).expect("GETJOB is always enabled");
+        let subscribes = self.enabled.contains("QBIND") && self.chance.permille(400);
+        let command = self.command(&if subscribes {
+            template.replace("FROM <queue> ", "FROM sub <queue> ")
+        } else {
+            template.into()
+        });
+        let mut session = Session { rounds: self.chance.spread(1, 12) as u32, ..Session::once(command) };
+        let slowest = self.chance.pick(&[50, 800, 800, 6000]);
+        for _ in 0..self.chance.below(3) {
+            if let Some(command) = self.draw(Role::Working) {
+                let next = self.follow_up(command, slowest, 0);
+                session.follow_ups.push(next);
+            }
+        }
+        // The other workers die.
+        if self.chance.permille(920) {
+            let command = self.draw(Role::Finish).expect("ACKJOB is always enabled");
+            let elsewhere = if command.words().any(|word| word == "TOKEN") { 0 } else { 120 };
+            let next = self.follow_up(command, slowest, elsewhere);
+            session.follow_ups.push(next);
+        }
+        let has = |keyword| session.commands().any(|command| command.words().any(|word| word == keyword));
+        if has("TOKEN") {
+            session.command.0.retain(|clause| clause.text != "WITHTOKEN");
+            session.command.0.insert(1, Clause { text: "WITHTOKEN".to_owned(), optional: false });
+        }
+        session
+    }
+
+    fn operator(&mut self, role: Role) -> Session {
+        self.choose_queues();
+        let mut session = Session::once(self.draw(role).expect("the role has a command"));
+        let words: Vec<&str> = session.command.words().collect();
+        if words[0] == "PAUSE" && words[2] != "state" {
+            let resume = format!("PAUSE {} none {}", words[1], words.get(3).unwrap_or(&""));
+            let after_ms = self.chance.spread(500, 10_000);
+            session.follow_ups.push(FollowUp {
+                after_ms,
+                node: None,
+                command: Command::of(resume.trim_end()),
+            });
+        }
+        session
+    }
+
+    /// `elsewhere`: in how many of 1,000 cases it goes to a random node.
+    fn follow_up(&mut self, command: Command, latest_ms: u64, elsewhere: u64) -> FollowUp {
+        let node = self.chance.permille(elsewhere).then(|| self.node());
+        let after_ms = if self.chance.permille(500) {
+            self.chance.spread(1, latest_ms)
+        } else {
+            self.chance.below(latest_ms)
+        };
+        FollowUp { after_ms, node, command }
+    }
+
+    /// Half of all steps use the first queue.
+    fn choose_queues(&mut self) {
+        let count = self.queues.len() as u64;
+        let first = if self.chance.permille(500) { 0 } else { self.chance.below(count) };
+        let second = (first + self.chance.between(1, count - 1)) % count;
+        (self.queue, self.other) = (self.queues[first as usize], self.queues[second as usize]);
+    }
+
+    fn templates(&self, role: Role) -> Vec<&'static str> {
+        COMMANDS.iter().filter(|row| row.1 == role && self.enabled.contains(row.0)).map(|row| row.2).collect()
+    }
+
+    fn template(&mut self, role: Role) -> Option<&'static str> {
+        let templates = self.templates(role);
+        (!templates.is_empty()).then(|| self.chance.pick(&templates))
+    }
+
+    fn draw(&mut self, role: Role) -> Option<Command> {
+        self.template(role).map(|template| self.command(template))
+    }
+
+    fn command(&mut self, template: &str) -> Command {
+        let mut command = Command(Vec::new());
+        for (index, part) in template.split(['[', ']']).enumerate() {
+            if index % 2 == 1 {
+                self.add_options(part, &mut command);
+            } else if !part.trim().is_empty() {
+                command.0.push(Clause { text: self.expand(part), optional: false });
+            }
+        }
+        command
+    }
+
+    fn add_options(&mut self, name: &str, command: &mut Command) {
+        let mut rows: Vec<_> =
+            OPTIONS.iter().filter(|row| row.1 == name && self.enabled.contains(row.0)).collect();
+        while !rows.is_empty() {
+            let (feature, _, template) = *rows.swap_remove(self.chance.below(rows.len() as u64) as usize);
+            let rate = match feature {
+                "" => 850,
+                "FAR" => 80,
+                "RETRY-0" | "PREPARED" | "DEDUP" | "WINDOW" | "REPLACE" => self.option_rate * 2 / 3,
+                _ => self.option_rate,
+            };
+            let text = self.expand(template);
+            let is_keyword = |word: &&str| word.bytes().all(|byte| byte.is_ascii_uppercase());
+            let conflicts = text.split(' ').filter(is_keyword).any(|new| {
+                command.words().any(|old| {
+                    old == new || CONFLICTS.contains(&(old, new)) || CONFLICTS.contains(&(new, old))
+                })
+            });
+            // A batch with a key is refused, which needs no frequent test.
+            let is_refused = text.starts_with("DEDUP") && command.words().next() == Some("ADDJOBS");
+            if self.chance.permille(if is_refused { 30 } else { rate }) && !conflicts {
+                command.0.push(Clause { text, optional: true });
+            }
+        }
+    }
+
+    fn expand(&mut self, template: &str) -> String {
+        let mut text = String::new();
+        for (index, part) in template.split(['{', '}']).enumerate() {
+            text +=
+                if index % 2 == 1 { self.chance.pick(&part.split('|').collect::<Vec<_>>()) } else { part };
+        }
+        let name = if self.queue.starts_with("m.") && self.chance.permille(300) { "m.*" } else { self.queue };
+        let target = if self.enabled.contains("QBIND") && self.chance.permille(350) { "sub" } else { name };
+        for (placeholder, value) in
+            [("<queue>", self.queue), ("<other>", self.other), ("<name>", name), ("<target>", target)]
+        {
+            text = text.replace(placeholder, value);
+        }
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+}

@@ -1,0 +1,68 @@
+//! The strict mode: faults stay inside the documented fault model, features are used together, and a reference model has to
+//! explain everything that happens to every job. `docs/guarantees.md` states what it checks.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `catalog.rs`, `generator.rs` | draw a scenario from a seed |
+//! | `scenario.rs` | a scenario and its text form |
+//! | `driver.rs`, `operator.rs`, `cluster.rs` | play it |
+//! | `history.rs`, `census.rs`, `disruption.rs` | record what happens |
+//! | `model/` | check the record |
+//! | `shrink.rs`, `report.rs` | explain a violation |
+
+pub mod catalog;
+mod census;
+pub mod cluster;
+pub mod disruption;
+mod driver;
+pub mod generator;
+pub mod history;
+pub mod model;
+mod operator;
+pub mod report;
+pub mod scenario;
+pub mod shrink;
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::plan::{MS, SECOND};
+use super::trace::Talk;
+pub use generator::{Selection, generate};
+use history::History;
+pub use scenario::Scenario;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The rule that is broken.
+    pub kind: &'static str,
+    pub at: u64,
+    /// The body of the job concerned, which its descendants share.
+    pub body: Option<String>,
+    pub text: String,
+}
+
+pub struct Outcome {
+    pub history: History,
+    /// In order of time.
+    pub violations: Vec<Violation>,
+    /// How many jobs ended in each way.
+    pub ends: BTreeMap<&'static str, u64>,
+}
+
+/// Plays a scenario and checks its history. With `trace_from`, prints all messages between nodes from that time on.
+pub fn run(scenario: &Scenario, trace_from: Option<u64>) -> Outcome {
+    let talk = if trace_from.is_some() { Talk::Print } else { Talk::Silent };
+    let mut driver = driver::Driver::new(scenario, talk, trace_from.unwrap_or(0));
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| driver.run())) {
+        let text =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        driver.fail("panic", text.unwrap_or_default().to_owned());
+    }
+    let is_complete = !driver.has_failed();
+    let history = driver.into_history();
+    let (mut violations, ends) = if is_complete { model::check(&history) } else { Default::default() };
+    violations.extend(history.violations.iter().cloned());
+    violations.sort_by_key(|violation| violation.at);
+    Outcome { history, violations, ends }
+}

@@ -1,0 +1,238 @@
+//! The replies to requests, above all to those that add jobs: refusals, limits, keys and chains.
+
+use super::super::SECOND;
+use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
+use super::super::history::{Call, Reply, duration, ms};
+use super::families::{Family, Source};
+use super::{Model, SKEW, Tracked};
+
+impl<'a> Model<'a> {
+    pub(super) fn check_admission(&self) {
+        self.history.calls.iter().for_each(|call| self.check_syntax(call));
+        for (index, family) in
+            self.families.iter().enumerate().filter(|(_, family)| family.source != Source::Schedule)
+        {
+            if let Some(error) = family.call().error().filter(|error| !self.justifies(family, error)) {
+                self.report(
+                    "add-refused",
+                    family.finished,
+                    family.body,
+                    format!("nothing justifies {error}"),
+                );
+            }
+            if family.id.is_none() {
+                continue;
+            }
+            let is_new = self.is_confirmed(index);
+            if is_new
+                && self
+                    .policies
+                    .values(family.queue, "pause", family.sent, family.finished)
+                    .must_be(&["in", "all"])
+            {
+                self.report(
+                    "added-while-paused",
+                    family.finished,
+                    family.body,
+                    format!("{} was paused", family.queue),
+                );
+            }
+            self.check_length(index);
+            self.check_chain(family);
+            if family.has("DEDUP") {
+                if is_new { self.check_new_key(index) } else { self.check_known_key(family) }
+            }
+        }
+    }
+
+    /// The generator sends only documented syntax, and every request gets a reply.
+    fn check_syntax(&self, call: &Call) {
+        let line = call.words.join(" ");
+        let is_documented_error = call.name() == "LOADJOB" || (call.name() == "ADDJOBS" && call.has("DEDUP"));
+        match call.reply() {
+            Some(Reply::Invalid(error)) if !is_documented_error && !is_contradiction(error, &call.words) => {
+                self.report("syntax-refused", call.sent, "", format!("{line}: {error}"));
+            }
+            None if call.finished == u64::MAX => {
+                self.report("no-reply", call.sent, "", format!("n{}: {line}", call.node))
+            }
+            _ => {}
+        }
+    }
+
+    fn justifies(&self, family: &Family<'a>, error: &str) -> bool {
+        let (call, from, to) = (family.call(), family.sent, family.finished);
+        let policy = |field| self.policies.values(family.queue, field, from, to);
+        let had = |kinds: &[Kind]| self.timeline.during(from, to).any(|entry| kinds.contains(&entry.kind));
+        match error.split(' ').next().unwrap_or_default() {
+            _ if matches!(call.reply(), Some(Reply::Invalid(_))) => true,
+            "PAUSED" => policy("pause").may_be(&["in", "all"]),
+            "FULL" => ["max-length", "max-bytes", "tenant-max-jobs", "tenant-max-bytes", "tenant-rate"]
+                .iter()
+                .any(|field| policy(field).may_be_on()),
+            "MAXLEN" => family.has("MAXLEN"),
+            "OOM" => had(&[Kind::MemoryFull]),
+            "MISCONF" => had(&[Kind::DiskFull]),
+            // The shortest timeout is less than a few round trips and fsyncs.
+            "NOREPL" => {
+                !self.timeline.is_quiet(from, to) || to < from + PROPAGATION || error.contains("job removed")
+            }
+            "ERR" if error.contains("DELAY") => family.has("TTL") || policy("ttl").may_be_on(),
+            "ERR" if error.contains("RETRY") || error.contains("GROUP") => {
+                family.option("RETRY") == Some("0") || policy("retry").may_be(&["0"]) || family.has("ASYNC")
+            }
+            // These are about the job that a chain acknowledges.
+            _ => family.source == Source::Chain,
+        }
+    }
+
+    /// With `overflow reject`, a node does not accept more jobs than `max-length`.
+    fn check_length(&self, index: usize) {
+        let family = &self.families[index];
+        let (node, at) = (family.call().node, family.finished);
+        let policy = |field, from| self.policies.values(family.queue, field, from, at);
+        let Some(limit) = policy("max-length", family.sent).highest() else { return };
+        let counts = |job: &&Tracked<'a>| {
+            let added = self.family(job);
+            let is_plain = job.is_root()
+                && added.source == Source::Single
+                && added.due() == added.sent
+                && !added.has("PREPARED");
+            let is_here =
+                added.queue == family.queue && added.call().node == node && job.at(at).queued == 1 << node;
+            let has_stayed = job.between(0, at).all(|sample| sample.queued & !(1 << node) == 0)
+                && job.deliveries.iter().all(|delivery| delivery.at > at);
+            is_plain
+                && is_here
+                && has_stayed
+                && job.effective(&["DEQUEUE"]).next().is_none()
+                && policy("max-length", added.sent).highest().is_some_and(|then| then <= limit)
+                && !policy("overflow", added.sent).may_be_on()
+                && self.timeline.is_quiet(added.sent, at)
+        };
+        let waiting = self.jobs.iter().filter(counts).count();
+        if waiting > limit {
+            let text =
+                format!("{waiting} new jobs wait in {} at n{node}; max-length is {limit}", family.queue);
+            self.report("max-length-exceeded", at, family.body, text);
+        }
+    }
+
+    fn by_id(&self, id: &str) -> Option<&Tracked<'a>> {
+        self.jobs.iter().find(|job| job.id == id)
+    }
+
+    /// THEN adds a job other than the one that it acknowledges, and none after a cancellation.
+    fn check_chain(&self, family: &Family<'a>) {
+        let call = family.call();
+        let Some(previous) =
+            self.by_id(call.word(1)).filter(|job| family.source == Source::Chain && !job.has_twin)
+        else {
+            return;
+        };
+        if family.id == Some(&previous.id) {
+            self.report(
+                "chain-broken",
+                family.finished,
+                family.body,
+                format!("THEN returned the ID of {}", previous.id),
+            );
+        }
+        let is_cancelled = previous.effective(&["CANCEL"]).any(|cancel| {
+            let was_in_time =
+                cancel.reply() == Some(&Reply::Int(1)) && cancel.finished + PROPAGATION < family.sent;
+            was_in_time && self.timeline.is_quiet(previous.born(), family.finished)
+        });
+        if is_cancelled && !family.jobs.is_empty() && previous.holders(family.sent) & (1 << call.node) != 0 {
+            self.report(
+                "chain-after-cancel",
+                family.finished,
+                family.body,
+                format!("{} was cancelled", previous.id),
+            );
+        }
+    }
+
+    fn with_key(&self, family: &Family<'a>) -> impl Iterator<Item = &Tracked<'a>> {
+        self.jobs.iter().filter(move |job| {
+            let other = self.family(job);
+            other.option("DEDUP") == family.option("DEDUP")
+                && other.queue == family.queue
+                && job.is_root()
+                && other.body != family.body
+        })
+    }
+
+    /// While the nodes that hold it can be reached, a key has one job.
+    fn check_new_key(&self, index: usize) {
+        let family = &self.families[index];
+        let at = family.finished;
+        let earlier = self.with_key(family).find(|job| {
+            let other = self.family(job);
+            let lives = job.born() <= at
+                && job.gone() > self.timeline.settled(at) + SECOND
+                && self.end_of(job, at + SECOND).is_none();
+            let is_in_window =
+                other.option("WINDOW").is_some_and(|window| at + SKEW < other.sent + duration(window))
+                    && other.finished < family.sent
+                    && job.effective(&["ACKJOB"]).any(Call::succeeded)
+                    && !other.has("PREPARED")
+                    && self.timeline.data_losses(ALL_NODES, other.sent, at) == 0
+                    && !self.is_purged(&job.queue, job.family, job.created, at);
+            let involved = job.holders(at) | 1 << family.call().node;
+            // A job's only copy cannot be found while its node restarts.
+            let is_hidden = job.replicate == 1 && !self.timeline.is_quiet(other.sent.min(family.sent), at);
+            let may_be_replaced = self
+                .families
+                .iter()
+                .any(|any| any.has("REPLACE") && any.option("DEDUP") == family.option("DEDUP"));
+            (lives || is_in_window)
+                && other.id.is_some()
+                && !may_be_replaced
+                && !is_hidden
+                && !self.timeline.has_fault(involved, family.sent.min(other.finished), at)
+        });
+        if let Some(job) = earlier {
+            self.report(
+                "key-has-two-jobs",
+                at,
+                family.body,
+                format!("{} ({}) has the same key", job.id, job.body),
+            );
+        }
+    }
+
+    /// A request is answered with another job only while that one, or its window, holds the key.
+    fn check_known_key(&self, family: &Family<'a>) {
+        let Some(job) = self.with_key(family).find(|job| family.id == Some(&job.id) && !job.has_twin) else {
+            return;
+        };
+        let other = self.family(job);
+        let is_rolled_back = other.has("PREPARED")
+            && job.effective(&["CANCEL"]).next().is_some()
+            && job.effective(&["ENQUEUE"]).next().is_none();
+        let window = other
+            .option("WINDOW")
+            .filter(|_| !is_rolled_back)
+            .map_or(0, |window| other.finished + duration(window));
+        let free_from = job.gone().max(window).min(self.history.end);
+        if family.sent > self.timeline.settled(free_from) + SECOND {
+            let text = format!(
+                "the reply names {} ({}), whose key has been free since {}",
+                job.id,
+                job.body,
+                ms(free_from)
+            );
+            self.report("key-not-released", family.finished, family.body, text);
+        }
+    }
+}
+
+/// Whether the options exclude each other in the way that the error says.
+fn is_contradiction(error: &str, words: &[String]) -> bool {
+    let has = |keyword: &str| words.iter().any(|word| word == keyword);
+    let is_at_most_once = words.windows(2).any(|pair| pair == ["RETRY", "0"]);
+    (error.contains("RETRY") && is_at_most_once)
+        || (error.contains("DELAY") && has("TTL"))
+        || (error.contains("ASYNC") && has("ASYNC"))
+}

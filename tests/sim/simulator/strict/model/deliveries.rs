@@ -1,0 +1,359 @@
+//! When a job may be delivered: after its due time and commit, within its TTL, outside leases and backoff, and not after its end.
+
+use super::super::SECOND;
+use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
+use super::super::history::{Call, Reply, duration, ms};
+use super::super::scenario::Nodes;
+use super::families::Source;
+use super::origins::Origin;
+use super::{Delivery, Model, SKEW, Tracked, matches, passes};
+
+impl<'a> Model<'a> {
+    pub(super) fn check_deliveries(&self) {
+        for job in self.jobs.iter().filter(|job| !job.has_twin) {
+            let received: Vec<&Delivery<'a>> =
+                job.deliveries.iter().filter(|delivery| delivery.call.answered).collect();
+            for delivery in &received {
+                self.check_eligible(job, delivery);
+                self.check_queue(job, delivery);
+            }
+            if self.may_be_made_twice(job) {
+                continue;
+            }
+            for delivery in &received {
+                self.check_not_ended(job, delivery);
+                self.check_worker_replies(job, delivery);
+            }
+            for pair in received.windows(2) {
+                self.check_redelivery(job, pair[0], pair[1]);
+            }
+            self.check_attempts(job, &received);
+        }
+    }
+
+    /// Nodes that cannot reach each other may each make the job of a key or of a schedule's time, with the same ID.
+    fn may_be_made_twice(&self, job: &Tracked<'a>) -> bool {
+        let family = self.family(job);
+        let is_repeated_chain = family.source == Source::Chain && family.calls.len() > 1;
+        (family.source == Source::Schedule || is_repeated_chain)
+            && self.timeline.has_fault(ALL_NODES, family.sent, family.finished.min(job.born()) + PROPAGATION)
+    }
+
+    fn blame(&self, kind: &'static str, job: &Tracked<'a>, delivery: &Delivery<'a>, text: &str) {
+        let text = format!("n{} delivered {} from {} {text}", delivery.call.node, job.id, job.queue);
+        self.report(kind, delivery.at, &job.body, text);
+    }
+
+    /// The nodes whose faults can affect the job: those that have held it, or were sent a command about it.
+    fn involved(&self, job: &Tracked<'a>, until: u64) -> Nodes {
+        job.calls
+            .iter()
+            .filter(|call| call.sent <= until)
+            .fold(job.holders(until), |nodes, call| nodes | 1 << call.node)
+    }
+
+    /// Whether ENQUEUE may have cut a delay, lease or backoff short. For a prepared job, ENQUEUE with its ID only commits.
+    fn is_enqueued(&self, job: &Tracked<'a>, from: u64, to: u64) -> bool {
+        let is_prepared = self.family(job).has("PREPARED") && job.queue == self.family(job).queue;
+        let is_in_time = |call: &Call| call.sent <= to && self.settled(call) >= from;
+        (!is_prepared && job.effective(&["ENQUEUE"]).any(is_in_time))
+            || self.effective("ENQUEUE").any(|call| is_in_time(call) && self.selects(call, job))
+    }
+
+    fn check_eligible(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let (family, at) = (self.family(job), delivery.at);
+        if at > job.expires + SKEW && !self.timeline.has_fault(self.involved(job, at), job.admitted(), at) {
+            self.blame(
+                "delivered-after-expiry",
+                job,
+                delivery,
+                &format!("after its expiry at {}", ms(job.expires)),
+            );
+        }
+        let members = || self.members(job.family);
+        let is_committed =
+            |by| members().any(|member| member.effective(&["ENQUEUE"]).any(|call| call.sent <= by));
+        if job.is_first_hand() && family.has("PREPARED") && !is_committed(at) {
+            self.blame("delivered-without-commit", job, delivery, "before ENQUEUE");
+        }
+        // The DELAY of a prepared job only postpones its first status check.
+        let has_due_time = family.has("AT") || !family.has("PREPARED");
+        if job.is_first_hand()
+            && has_due_time
+            && at + SKEW < family.due()
+            && !members().any(|member| self.is_enqueued(member, 0, at))
+        {
+            self.blame(
+                "delivered-before-due",
+                job,
+                delivery,
+                &format!("before its due time {}", ms(family.due())),
+            );
+        }
+        let about = job.attribute("prepared-job").and_then(|id| members().find(|member| member.id == id));
+        let commit = about.and_then(|about| {
+            about.effective(&["ENQUEUE"]).find(|call| call.reply() == Some(&Reply::Int(1)))
+        });
+        if let Some(commit) = commit.filter(|_| job.is_status_check())
+            && at > commit.finished + PROPAGATION
+            && self.timeline.is_quiet(commit.sent, at)
+        {
+            self.blame(
+                "status-check-after-commit",
+                job,
+                delivery,
+                &format!("after the commit at {}", ms(commit.sent)),
+            );
+        }
+        let was_refused =
+            family.calls.iter().all(|call| call.error().is_some_and(|error| error.starts_with("NOREPL")));
+        let may_survive = family.has("DEDUP")
+            || family.source == Source::Chain
+            || !self.timeline.is_quiet(family.sent, family.finished);
+        if was_refused && !may_survive {
+            self.blame("refused-job-delivered", job, delivery, "although its producer got NOREPL");
+        }
+    }
+
+    fn check_queue(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let (call, at, queue) = (delivery.call, delivery.at, job.queue.as_str());
+        if self.policies.values(queue, "pause", at, at).must_be(&["out", "all"]) {
+            self.blame("delivered-while-paused", job, delivery, "while the queue was paused");
+        }
+        let is_named = match call.option("PATTERN") {
+            // A queue that the server derives matches only a pattern that reaches into its suffix.
+            Some(pattern) => {
+                let base = queue.strip_suffix(".dead").or(queue.strip_suffix(".check"));
+                matches(pattern, queue) && base.is_none_or(|base| pattern.len() > base.len() + 2)
+            }
+            None => call.has(queue),
+        };
+        if !is_named {
+            self.blame("delivered-from-wrong-queue", job, delivery, &format!("for {}", call.words.join(" ")));
+        }
+        let may_be_bound = job.origins.is_empty() || job.origins.iter().any(|entry| entry.fanned_out);
+        if !may_be_bound && !self.policies.routes(queue, &job.attributes, job.admitted(), job.born()).may_stay
+        {
+            self.blame(
+                "job-stays-in-topic",
+                job,
+                delivery,
+                "although that was a topic when the job entered it",
+            );
+        }
+    }
+
+    fn check_not_ended(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let at = delivery.at;
+        let involved = self.involved(job, at);
+        for call in job.effective(&["ACKJOB", "FASTACK", "CANCEL"]).filter(|call| call.succeeded()) {
+            let settled = self.settled(call);
+            let has_fault =
+                self.timeline.has_fault(involved, call.sent, (call.finished + PROPAGATION).min(at));
+            let binds_from = if has_fault { settled } else { call.finished + PROPAGATION };
+            // FASTACK is sent once, and promises nothing for a node that does not hear it.
+            let may_be_unheard = call.name() == "FASTACK"
+                && !self.timeline.is_quiet(job.admitted(), call.finished + PROPAGATION);
+            if at > binds_from && !may_be_unheard && !self.timeline.may_forget(involved, call.sent, settled) {
+                self.blame(
+                    "delivered-after-end",
+                    job,
+                    delivery,
+                    &format!("after {} at {}", call.name(), ms(call.sent)),
+                );
+            }
+        }
+        for call in
+            self.effective("QPURGE").filter(|call| call.succeeded() && matches(call.word(1), &job.queue))
+        {
+            let is_hit = job.born() + SKEW < call.sent && passes(call.option("WHERE"), &job.attributes);
+            let settled = self.settled(call);
+            if is_hit && at > settled && !self.timeline.may_forget(1 << call.node, call.sent, settled) {
+                self.blame(
+                    "delivered-after-purge",
+                    job,
+                    delivery,
+                    &format!("after QPURGE at {}", ms(call.sent)),
+                );
+            }
+        }
+    }
+
+    /// When the lease of a delivery ends, by the renewals up to `by`.
+    pub(super) fn lease_end(&self, job: &Tracked<'a>, delivery: &Delivery<'a>, by: u64) -> u64 {
+        let mut end = delivery.at + job.lease(delivery);
+        for call in
+            job.effective(&["WORKING"]).filter(|call| self.settled(call) >= delivery.at && call.sent <= by)
+        {
+            let renewed = call.sent + call.option("FOR").map_or(job.retry, duration);
+            let is_own =
+                call.after == Some(delivery.number) && call.succeeded() && call.sent + PROPAGATION < end;
+            end = if is_own { renewed } else { end.min(renewed) };
+        }
+        end
+    }
+
+    /// Whether a NACK may have ended the lease.
+    fn is_given_back(&self, job: &Tracked<'a>, delivery: &Delivery<'a>, by: u64) -> bool {
+        job.effective(&["NACK"]).any(|call| call.sent <= by && self.settled(call) >= delivery.at)
+    }
+
+    fn check_redelivery(&self, job: &Tracked<'a>, first: &Delivery<'a>, second: &Delivery<'a>) {
+        let involved = self.involved(job, second.at);
+        let before = format!("n{} delivered it at {}", first.call.node, ms(first.at));
+        if job.retry == 0 {
+            // Without `appendfsync always`, a power loss takes the record of the first delivery.
+            let mut faults = self.timeline.during(first.at, second.at);
+            if !faults
+                .any(|fault| fault.kind == Kind::PowerLoss && fault.loses_data && fault.affects(involved))
+            {
+                self.blame("at-most-once-job-repeated", job, second, &format!("again; {before}"));
+            }
+            return;
+        }
+        // DELJOB takes away what a node knows of the lease.
+        let is_deleted = job.effective(&["DELJOB"]).next().is_some();
+        if is_deleted
+            || self.timeline.has_fault(involved, first.at, second.at)
+            || self.is_enqueued(job, first.at, second.at)
+        {
+            return;
+        }
+        let lease_end = self.lease_end(job, first, second.at);
+        if !self.is_given_back(job, first, second.at) {
+            if second.at + SKEW < lease_end {
+                let kind = if self.timeline.is_quiet(first.at, second.at) {
+                    "lease-cut-short"
+                } else {
+                    "lease-cut-short-by-operation"
+                };
+                self.blame(
+                    kind,
+                    job,
+                    second,
+                    &format!("again; {before}, with a lease until {}", ms(lease_end)),
+                );
+            }
+            return;
+        }
+        let nacks: Vec<&Call> = job
+            .effective(&["NACK"])
+            .filter(|call| call.sent <= second.at && self.settled(call) >= first.at)
+            .collect();
+        let is_renewed = job
+            .effective(&["WORKING"])
+            .any(|call| call.sent <= second.at && call.after != Some(first.number));
+        if let [nack] = nacks[..]
+            && nack.after == Some(first.number)
+            && nack.reply() == Some(&Reply::Int(1))
+            && nack.sent + PROPAGATION < lease_end
+            && !nack.has("DEAD")
+            && !is_renewed
+            && second.at + SKEW < nack.sent + self.shortest_pause(job, nack)
+        {
+            self.blame(
+                "backoff-cut-short",
+                job,
+                second,
+                &format!("during the backoff after the NACK at {}", ms(nack.sent)),
+            );
+        }
+    }
+
+    /// A token fences the job against earlier workers, and the worker that holds the lease is not turned away.
+    fn check_worker_replies(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let own = job.calls.iter().filter(|call| call.after == Some(delivery.number) && call.answered);
+        for call in own.filter(|call| {
+            !self.timeline.has_fault(self.involved(job, call.finished), delivery.at, call.finished)
+        }) {
+            let (at, line) = (call.sent, call.words.join(" "));
+            let later = job.deliveries.iter().find(|other| other.at > delivery.at && other.at <= at);
+            let had_effect =
+                call.succeeded() && call.reply() != Some(&Reply::Int(0)) && delivery.token.is_some();
+            if let Some(later) =
+                later.filter(|later| later.at + PROPAGATION < at && had_effect && call.has("TOKEN"))
+                && self.timeline.is_quiet(later.at, at)
+            {
+                let text = format!(
+                    "n{} accepted {line}, although another worker got the job at {}",
+                    call.node,
+                    ms(later.at)
+                );
+                self.report("stale-token-accepted", at, &job.body, text);
+            }
+            let overlaps = job.deliveries.iter().any(|other| {
+                other.number != delivery.number && other.at <= at && other.at + 2 * PROPAGATION > delivery.at
+            });
+            let is_held =
+                !overlaps && at + PROPAGATION < self.lease_end(job, delivery, at - 1) && job.retry > 0;
+            let is_untouched = || {
+                let others = job
+                    .effective(&["ACKJOB", "FASTACK", "CANCEL", "DELJOB", "NACK"])
+                    .any(|other| other.sent <= at && !std::ptr::eq(other, *call));
+                !others
+                    && !self.is_enqueued(job, delivery.at, at)
+                    && job.gone() > at + PROPAGATION
+                    && self.moves(job, at).is_empty()
+            };
+            let error = call.error().unwrap_or_default();
+            let is_turned_away = error.starts_with("STALE") || error.starts_with("NOJOB");
+            if is_turned_away && is_held && call.node == delivery.call.node && is_untouched() {
+                self.report(
+                    "worker-turned-away",
+                    at,
+                    &job.body,
+                    format!("n{} answered {line} with {error}", call.node),
+                );
+            }
+            if error.starts_with("TOOLATE") && job.is_root() && !self.may_be_too_late(job, call) {
+                self.report(
+                    "renewal-refused",
+                    at,
+                    &job.body,
+                    format!("n{} answered {line} with {error}", call.node),
+                );
+            }
+        }
+    }
+
+    /// Plain WORKING is refused after half of the TTL, counted from the due time. WORKING … FOR renews until the TTL ends.
+    fn may_be_too_late(&self, job: &Tracked<'a>, call: &Call) -> bool {
+        let family = self.family(job);
+        let start =
+            if family.has("TTL") && !family.has("AT") { family.sent } else { family.due().min(job.expires) };
+        let limit = if call.has("FOR") { job.expires } else { start + (job.expires - start) / 2 };
+        call.sent + SECOND >= limit
+            || self.policies.values(&job.queue, "working-limit", call.sent, call.sent).may_be_on()
+    }
+
+    /// A job is delivered at most `max-deliveries` times, unless its queue is one for dead letters.
+    fn check_attempts(&self, job: &Tracked<'a>, received: &[&Delivery<'a>]) {
+        let Some(last) = received.last() else { return };
+        let own_limit = self.family(job).option("MAXDELIVERIES");
+        let limit = match own_limit {
+            Some(limit) => limit.parse().ok().filter(|_| job.is_first_hand()),
+            None => self.policies.values(&job.queue, "max-deliveries", job.born(), last.at).highest(),
+        };
+        let is_dead_letter = job.queue.ends_with(".dead") || job.may_be_from(Origin::DeadLetter);
+        let is_asked_for =
+            job.effective(&["ENQUEUE", "DELJOB"]).next().is_some() || self.is_enqueued(job, 0, last.at);
+        if limit.is_some_and(|limit| received.len() > limit)
+            && !is_dead_letter
+            && !is_asked_for
+            && !self.timeline.has_fault(self.involved(job, last.at), job.born(), last.at)
+        {
+            self.blame(
+                "too-many-deliveries",
+                job,
+                last,
+                &format!("{} times; the limit is {limit:?}", received.len()),
+            );
+        }
+    }
+}
+
+impl Tracked<'_> {
+    fn is_status_check(&self) -> bool {
+        self.origins.iter().all(|entry| entry.origin == Origin::StatusCheck && !entry.fanned_out)
+    }
+}

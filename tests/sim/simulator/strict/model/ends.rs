@@ -1,0 +1,408 @@
+//! Every confirmed job and each of its descendants ends, for a reason that requests and policies justify.
+
+use std::collections::BTreeMap;
+
+use super::super::SECOND;
+use super::super::disruption::{ALL_NODES, PROPAGATION};
+use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
+use super::families::{Family, Source};
+use super::origins::Origin;
+use super::{Model, SKEW, Tracked, matches, passes};
+
+impl<'a> Model<'a> {
+    pub(super) fn check_ends(&self) -> BTreeMap<&'static str, u64> {
+        let mut ends = BTreeMap::new();
+        for (index, family) in self.families.iter().enumerate() {
+            let is_confirmed = self.is_confirmed(index);
+            if is_confirmed
+                && family.jobs.is_empty()
+                && !self.has_arrived(index, family.queue, (family.sent, family.finished), None)
+            {
+                let text = format!("no node ever stored the job that was added to {}", family.queue);
+                self.report("job-lost", family.finished, family.body, text);
+            }
+            for job in self.members(index) {
+                let end = self.end_of(job, job.gone()).or_else(|| self.end_by_loss(job));
+                let end = end.or((!is_confirmed).then_some("never confirmed"));
+                *ends.entry(end.unwrap_or("unexplained")).or_default() += 1;
+                // A job without an origin has been reported as such.
+                if !job.origins.is_empty() && (end.is_none() || (job.gone() == u64::MAX && job.retry > 0)) {
+                    self.report_loss(job, end);
+                }
+            }
+        }
+        ends
+    }
+
+    /// Whether the producer was told that this family's job exists. A batch is all or nothing, so one delivery confirms it.
+    pub(super) fn is_confirmed(&self, index: usize) -> bool {
+        let family = &self.families[index];
+        let is_delivered =
+            |other: &Family<'_>| other.jobs.iter().any(|job| !self.jobs[*job].deliveries.is_empty());
+        match (family.id, family.source) {
+            (Some(id), _) if family.has("DEDUP") || family.source == Source::Chain => {
+                self.members(index).any(|job| job.id == id)
+            }
+            (Some(_), _) => true,
+            (None, Source::Batch(_)) => self
+                .families
+                .iter()
+                .any(|other| std::ptr::eq(other.call(), family.call()) && is_delivered(other)),
+            (None, Source::Schedule) => self.members(index).any(Tracked::was_queued),
+            (None, _) => false,
+        }
+    }
+
+    fn report_loss(&self, job: &Tracked<'a>, end: Option<&str>) {
+        let (family, id, queue) = (self.family(job), &job.id, &job.queue);
+        let routes = self.policies.routes(queue, &job.attributes, job.admitted(), job.born());
+        let may_be_dropped =
+            self.may_overflow(queue, job.born(), job.gone(), &["drop-oldest", "drop-newest", "dead"]);
+        // A dead letter without a cause has been reported as such.
+        let is_letter =
+            |next: &Tracked<'_>| next.origins.is_empty() && next.dead_from.as_ref() == Some(queue);
+        if end.is_none()
+            && self
+                .members(job.family)
+                .any(|next| is_letter(next) && (job.born()..=job.gone()).contains(&next.born()))
+        {
+            return;
+        }
+        let (kind, text) = if let Some((call, _)) = self.late_moves(job).first().filter(|_| end.is_none()) {
+            (
+                "move-takes-later-job",
+                format!("{id} left {queue}, although it did not exist at the MOVE at {}", ms(call.sent)),
+            )
+        } else if job.retry == 0 && !may_be_dropped {
+            (
+                "at-most-once-job-lost",
+                format!("{id} in {queue} was never delivered, and no fault hit its nodes"),
+            )
+        } else if job.gone() == u64::MAX && end.is_some_and(|end| end != "never confirmed") {
+            ("ended-job-stays", format!("{id} in {queue} is {} but still stored", end.unwrap_or_default()))
+        } else if job.gone() == u64::MAX {
+            ("job-stuck", format!("{id} in {queue} is not delivered to idle workers"))
+        } else if family.id.is_none() && matches!(family.source, Source::Batch(_)) {
+            ("batch-delivered-in-part", format!("{id} is gone, and another job of its batch was delivered"))
+        } else if !routes.must.is_empty() && !job.was_queued() {
+            ("fan-out-incomplete", format!("{id} in {queue} did not reach all of {:?}", routes.must))
+        } else if may_be_dropped {
+            let kind = if job.dead_from.is_some() { "dead-letter-dropped" } else { "job-dropped" };
+            (kind, format!("{id} in {queue} is gone, and the queue's limit does not justify that"))
+        } else if job.gone() + SKEW >= job.expires {
+            ("expired-without-dead-letter", format!("{id} in {queue} expired at {}", ms(job.expires)))
+        } else {
+            ("job-lost", format!("{id} in {queue} is gone without a reason"))
+        };
+        self.report(kind, job.gone().min(self.history.end), &job.body, text);
+    }
+
+    /// Why the job may be over at time `at`.
+    pub(super) fn end_of(&self, job: &Tracked<'a>, at: u64) -> Option<&'static str> {
+        let named = |names| job.effective(names).any(|call| call.sent <= at);
+        let arrived = |queue: &str, from| self.has_arrived(job.family, queue, (from, at), Some(job));
+        let is_dead =
+            |since| self.dead_queues(&job.queue, since, at).iter().any(|queue| arrived(queue, since));
+        Some(match () {
+            () if named(&["ACKJOB", "FASTACK"]) => "acknowledged",
+            () if named(&["CANCEL"]) || self.is_cancelled_in_bulk(job, at) => "cancelled",
+            () if named(&["DELJOB"]) => "deleted",
+            () if self.is_distributed(job) => "distributed",
+            () if self.dead_letter_cause(job, at).is_some_and(is_dead) => "dead-lettered",
+            () if self.moves(job, at).iter().any(|(call, queue)| arrived(queue, call.sent)) => "moved",
+            () if self.is_purged(&job.queue, job.family, job.created, at) => "purged",
+            () if at != u64::MAX && at + SKEW >= job.expires && !self.needs_dead_letter(job) => "expired",
+            () if self.is_replaced(job, at) => "replaced",
+            () if self.is_withdrawn(job, at) => "withdrawn",
+            () if at != u64::MAX && self.is_dropped(job, at) => "dropped",
+            () if job.has_twin && self.meets_twin(job) => "merged by key",
+            () => return None,
+        })
+    }
+
+    /// The losses that the guarantees allow.
+    fn end_by_loss(&self, job: &Tracked<'a>) -> Option<&'static str> {
+        let (family, gone) = (self.family(job), job.gone());
+        if job.retry == 0 {
+            return match () {
+                () if !job.deliveries.is_empty() => Some("delivered once"),
+                () if job.effective(&["DEQUEUE"]).next().is_some() => Some("deleted"),
+                // It has one copy, which any node may be about to receive.
+                () => self
+                    .timeline
+                    .has_fault(ALL_NODES, job.admitted(), self.last_activity(job))
+                    .then_some("at most once, in a fault"),
+            };
+        }
+        let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
+        (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))
+            .then_some("ASYNC, in a fault")
+    }
+
+    /// The last time at which an at-most-once job changed its place or was due.
+    fn last_activity(&self, job: &Tracked<'a>) -> u64 {
+        let commits = job.effective(&["ENQUEUE"]).map(|call| call.sent);
+        let changes = job.samples.iter().map(|sample| sample.at).filter(|at| at + SKEW < job.expires);
+        changes.chain(commits).chain([self.family(job).due_from(job.born())]).max().unwrap_or(0) + PROPAGATION
+    }
+
+    /// Whether a job of the family entered the queue in this time, or met an end there before any node could show it.
+    pub(super) fn has_arrived(
+        &self,
+        family: usize,
+        queue: &str,
+        (from, to): (u64, u64),
+        source: Option<&Tracked<'a>>,
+    ) -> bool {
+        let routes = self.policies.routes(queue, &self.families[family].attributes, from, to);
+        self.has_landed(family, queue, (from, to), source)
+            || (routes.may_be_topic
+                && routes.must.iter().all(|queue| self.has_landed(family, queue, (from, to), source)))
+    }
+
+    fn has_landed(
+        &self,
+        family: usize,
+        queue: &str,
+        (from, to): (u64, u64),
+        source: Option<&Tracked<'a>>,
+    ) -> bool {
+        let is_in = |queue: &str| {
+            let is_other = |job: &Tracked<'_>| source.is_none_or(|source| source.index != job.index);
+            self.members(family).any(|job| job.queue == queue && is_other(job) && job.gone() >= from)
+        };
+        let limits_apply = !queue.ends_with(".dead") || self.has_own_limit(queue, from, to);
+        is_in(queue)
+            || (limits_apply && self.may_overflow(queue, from, to, &["drop-oldest", "drop-newest"]))
+            || (limits_apply
+                && self.may_overflow(queue, from, to, &["dead"])
+                && self.dead_queues(queue, from, to).iter().any(|queue| is_in(queue)))
+            || self.is_purged(queue, family, from, to)
+    }
+
+    fn meets_twin(&self, job: &Tracked<'a>) -> bool {
+        let is_twin = |other: &&Tracked<'a>| other.id == job.id && other.index != job.index;
+        self.jobs.iter().filter(is_twin).any(|twin| {
+            twin.born() <= job.gone()
+                && job.born() <= self.timeline.settled(twin.gone().min(self.history.end))
+        })
+    }
+
+    fn is_distributed(&self, job: &Tracked<'a>) -> bool {
+        let routes = self.policies.routes(&job.queue, &job.attributes, job.admitted(), job.born());
+        let has_landed =
+            |queue: &&str| self.has_landed(job.family, queue, (job.admitted(), job.gone()), Some(job));
+        routes.may_be_topic
+            && !job.was_queued()
+            && job.gone() != u64::MAX
+            && routes.must.iter().all(has_landed)
+    }
+
+    /// Since when the job may have become a dead letter, if it may by then. Only deliveries to workers count as attempts.
+    pub(super) fn dead_letter_cause(&self, job: &Tracked<'a>, by: u64) -> Option<u64> {
+        let policy = |field| self.policies.values(&job.queue, field, job.born(), by);
+        let rejected = job.effective(&["NACK"]).find(|call| call.has("DEAD")).map(|call| call.sent);
+        let own_limit = self.family(job).option("MAXDELIVERIES").and_then(|limit| limit.parse().ok());
+        let limit = own_limit.into_iter().chain(policy("max-deliveries").lowest()).min();
+        let exhausted =
+            limit.and_then(|limit: usize| job.deliveries.get(limit - 1)).map(|delivery| delivery.at);
+        let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
+        let expired = policy("dead-expired").may_be(&["yes"]).then(|| job.expires.saturating_sub(SKEW));
+        // Its next attempt would fall after its TTL.
+        let pause = self.longest_pause(job, by);
+        let too_late = job.deliveries.iter().find(|delivery| {
+            let renewed = job
+                .effective(&["WORKING", "NACK"])
+                .map(|call| call.sent + call.option("FOR").map_or(job.retry, duration));
+            renewed.fold(delivery.at + job.lease(delivery), u64::max) + pause + SKEW >= job.expires
+        });
+        [rejected, exhausted, overflowed, expired, too_late.map(|delivery| delivery.at)]
+            .into_iter()
+            .flatten()
+            .filter(|at| *at <= by)
+            .min()
+    }
+
+    /// The backoff ranges that may apply, as first and longest pause. `None` is the default.
+    pub(super) fn backoffs(&self, job: &Tracked<'a>, from: u64, to: u64) -> Vec<Option<(u64, u64)>> {
+        let range =
+            |text: &str| text.split_once("..").map(|(first, longest)| (duration(first), duration(longest)));
+        let mut values = self.policies.values(&job.queue, "backoff", from, to).0;
+        if let Some(own) = self.family(job).option("BACKOFF") {
+            values.retain(|_| !job.is_first_hand());
+            values.push(Some(own));
+        }
+        values.into_iter().map(|value| value.and_then(range)).collect()
+    }
+
+    fn longest_pause(&self, job: &Tracked<'a>, by: u64) -> u64 {
+        let by_policy = self
+            .backoffs(job, job.born(), by)
+            .into_iter()
+            .map(|range| range.map_or(job.retry, |(_, longest)| longest * 11 / 10));
+        by_policy
+            .chain(job.effective(&["NACK"]).filter_map(|call| call.option("DELAY")).map(duration))
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Whether expiry must leave a dead letter: by `dead-expired`, or because a job with attempts left expires in backoff.
+    fn needs_dead_letter(&self, job: &Tracked<'a>) -> bool {
+        let is_topic = self.policies.routes(&job.queue, &[], job.admitted(), job.born()).may_be_topic;
+        let is_uncommitted = self.family(job).has("PREPARED") && job.deliveries.is_empty();
+        if job.dead_from.is_some()
+            || job.queue.ends_with(".dead")
+            || job.attribute("prepared-job").is_some()
+            || is_topic
+            || is_uncommitted
+        {
+            return false;
+        }
+        let by_policy = self
+            .policies
+            .values(&job.queue, "dead-expired", job.expires - SKEW, job.gone())
+            .must_be(&["yes"]);
+        let in_backoff = self.last_nack(job).is_some_and(|nack| {
+            let is_limited =
+                self.policies.values(&job.queue, "max-deliveries", nack.sent, nack.sent).highest().is_some();
+            is_limited && nack.sent + self.shortest_pause(job, nack) > job.expires + SKEW
+        });
+        (by_policy && (job.retry > 0 || job.deliveries.is_empty())) || (in_backoff && job.retry > 0)
+    }
+
+    /// The accepted NACK that ended the job's last delivery.
+    fn last_nack(&self, job: &Tracked<'a>) -> Option<&'a Call> {
+        let last = job.deliveries.last()?;
+        job.effective(&["NACK"])
+            .find(|call| call.after == Some(last.number) && call.reply() == Some(&Reply::Int(1)))
+    }
+
+    pub(super) fn shortest_pause(&self, job: &Tracked<'a>, nack: &Call) -> u64 {
+        let by_policy = self
+            .backoffs(job, nack.sent, nack.sent)
+            .into_iter()
+            .map(|range| range.map_or(0, |(first, _)| first * 9 / 10));
+        nack.option("DELAY").map_or(by_policy.min().unwrap_or(0), duration)
+    }
+
+    pub(super) fn may_overflow(&self, queue: &str, from: u64, to: u64, actions: &[&str]) -> bool {
+        let policy = |field| self.policies.values(queue, field, from, to);
+        policy("overflow").may_be(actions)
+            && (policy("max-length").may_be_on() || policy("max-bytes").may_be_on())
+    }
+
+    fn has_own_limit(&self, queue: &str, from: u64, to: u64) -> bool {
+        ["max-length", "max-bytes"].iter().any(|field| self.policies.own(queue, field, from, to).may_be_on())
+    }
+
+    /// A wildcard limit does not drop dead letters, and a job that a worker gives back always finds room.
+    fn is_dropped(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let (queue, born) = (job.queue.as_str(), job.born());
+        let is_dead_letter = job.dead_from.is_some() || queue.ends_with(".dead");
+        let actions: &[&str] = if is_dead_letter {
+            &["drop-oldest", "drop-newest", "dead"]
+        } else {
+            &["drop-oldest", "drop-newest"]
+        };
+        if !self.may_overflow(queue, born, at, actions)
+            || (queue.ends_with(".dead") && !self.has_own_limit(queue, born, at))
+        {
+            return false;
+        }
+        let policy = |field| self.policies.values(queue, field, born, at).lowest();
+        let room = policy("max-length")
+            .into_iter()
+            .chain(policy("max-bytes").map(|bytes| bytes / job.body.len()))
+            .min();
+        let others = self
+            .jobs
+            .iter()
+            .filter(|other| other.queue == queue && other.born() <= at && other.gone() >= born)
+            .count();
+        let found_no_room =
+            self.last_nack(job).is_some_and(|nack| job.at(nack.sent).held & (1 << nack.node) == 0);
+        room.is_some_and(|room| others >= room) && !found_no_room
+    }
+
+    pub(super) fn is_purged(&self, queue: &str, family: usize, created: u64, at: u64) -> bool {
+        let by_command = self.effective("QPURGE").any(|call| {
+            let applies = matches(call.word(1), queue)
+                && passes(call.option("WHERE"), &self.families[family].attributes);
+            // A filter is evaluated by each node when it hears of it.
+            let latest = if call.has("WHERE") { self.settled(call) } else { call.sent + SKEW };
+            applies && call.sent <= at && created <= latest
+        });
+        let until = self.policies.values(queue, "purged-until", 0, at);
+        let by_policy =
+            until.set().filter_map(|ms| ms.parse().ok()).any(|ms| created <= from_unix_ms(ms) + SKEW);
+        by_command || by_policy || self.policies.may_be_idle(queue, at)
+    }
+
+    fn is_cancelled_in_bulk(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let family = self.family(job);
+        self.effective("CANCEL").any(|call| {
+            let by_key = call.word(1) == "KEY"
+                && call.word(2) == job.queue
+                && family.option("DEDUP") == Some(call.word(3));
+            let is_in_time = call.sent <= at && job.born().min(job.created) <= self.settled(call);
+            // Holders that missed the end hear of it when the acknowledgement is repeated.
+            let is_prompt = at <= self.settled(call) + 5 * SECOND || !self.timeline.is_quiet(call.sent, at);
+            is_in_time && is_prompt && (by_key || self.selects(call, job))
+        })
+    }
+
+    /// Whether CANCEL IN or ENQUEUE IN may have found the job.
+    pub(super) fn selects(&self, call: &Call, job: &Tracked<'a>) -> bool {
+        if call.word(1) != "IN" {
+            return false;
+        }
+        let by = self.settled(call);
+        let was_delivered = job.deliveries.first().is_some_and(|delivery| delivery.at <= by);
+        let (queue, may_be_in_state) = match call.option("STATE") {
+            Some("dead") => (job.dead_from.as_deref().unwrap_or_default(), job.dead_from.is_some()),
+            Some("working" | "retrying") => (job.queue.as_str(), was_delivered),
+            _ => (job.queue.as_str(), true),
+        };
+        let is_found = call.option("FIND").is_none_or(|text| {
+            let has_error = |member: &Tracked<'_>| {
+                member.effective(&["NACK"]).any(|nack| nack.option("REASON") == Some(text))
+            };
+            job.attributes.iter().any(|(name, value)| format!("{name}={value}").contains(text))
+                || self.members(job.family).any(has_error)
+        });
+        matches(call.word(2), queue)
+            && may_be_in_state
+            && is_found
+            && job.born() <= by
+            && job.gone() >= call.sent
+    }
+
+    fn is_replaced(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let key = self.family(job).option("DEDUP");
+        self.families.iter().enumerate().any(|(index, other)| {
+            let replaces = other.has("REPLACE")
+                && other.option("DEDUP") == key
+                && other.queue == job.queue
+                && index != job.family;
+            let is_in_time = other.source == Source::Schedule
+                || self.timeline.settled(other.finished.min(self.history.end)) >= job.born();
+            replaces && other.sent <= at && is_in_time && other.calls.iter().any(|call| call.may_have_run())
+        })
+    }
+
+    /// A descendant is taken back: its source was finished after all, or outlived the hand-off. A status check ends with its
+    /// prepared job's commit.
+    fn is_withdrawn(&self, job: &Tracked<'a>, at: u64) -> bool {
+        job.origins.iter().filter(|entry| entry.origin != Origin::Replay).any(|entry| {
+            let Some(source) = entry.source.map(|source| &self.jobs[source]) else { return false };
+            let is_finished = source.effective(&["ACKJOB", "FASTACK", "CANCEL"]).any(|call| call.sent <= at);
+            match entry.origin {
+                Origin::StatusCheck => {
+                    source.gone() <= self.timeline.settled(at.min(self.history.end))
+                        || source.effective(&["ENQUEUE"]).any(|call| call.sent <= at)
+                }
+                _ => is_finished || (at != u64::MAX && source.gone() > self.timeline.settled(at) + SECOND),
+            }
+        })
+    }
+}

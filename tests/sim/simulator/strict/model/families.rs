@@ -1,0 +1,139 @@
+//! What producers asked for and were told. A family is one added job with its descendants.
+
+use super::super::history::{Call, History, Job, duration, from_unix_ms, option};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    Single,
+    /// The job's place in its ADDJOBS.
+    Batch(usize),
+    /// ACKJOB … THEN.
+    Chain,
+    Schedule,
+}
+
+#[derive(Clone, Debug)]
+pub struct Family<'a> {
+    pub source: Source,
+    pub body: &'a str,
+    /// The `due` attribute, for the job of a schedule.
+    pub tick: Option<&'a str>,
+    /// The request, and its repetitions after lost connections.
+    pub calls: Vec<&'a Call>,
+    pub queue: &'a str,
+    pub options: &'a [String],
+    pub attributes: Vec<(String, String)>,
+    /// Between these times the job was admitted, if at all.
+    pub sent: u64,
+    pub finished: u64,
+    /// The ID in the reply. With a key it may be that of another family's job.
+    pub id: Option<&'a str>,
+    pub jobs: Vec<usize>,
+}
+
+impl<'a> Family<'a> {
+    fn new(
+        source: Source,
+        call: &'a Call,
+        queue: &'a str,
+        body: &'a str,
+        options: &'a [String],
+    ) -> Family<'a> {
+        let attribute =
+            options.iter().position(|word| word == "ATTR").and_then(|at| options.get(at + 1..at + 3));
+        let attributes = attribute.map(|pair| (pair[0].clone(), pair[1].clone())).into_iter().collect();
+        let (calls, jobs) = Default::default();
+        let (sent, finished) = (call.sent, call.finished);
+        let mut family = Family {
+            source,
+            body,
+            tick: None,
+            calls,
+            queue,
+            options,
+            attributes,
+            sent,
+            finished,
+            id: None,
+            jobs,
+        };
+        family.hear(call);
+        family
+    }
+
+    fn hear(&mut self, call: &'a Call) {
+        let place = if let Source::Batch(place) = self.source { place } else { 0 };
+        self.calls.push(call);
+        self.finished = call.finished;
+        self.id = call.reply().and_then(|reply| reply.ids().get(place).copied());
+    }
+
+    pub fn call(&self) -> &'a Call {
+        self.calls[self.calls.len() - 1]
+    }
+
+    pub fn option(&self, keyword: &str) -> Option<&'a str> {
+        option(self.options, keyword)
+    }
+
+    pub fn has(&self, keyword: &str) -> bool {
+        self.options.iter().any(|word| word == keyword)
+    }
+
+    /// The earliest time at which the job may be due.
+    pub fn due(&self) -> u64 {
+        self.due_from(self.sent)
+    }
+
+    pub fn due_from(&self, admitted: u64) -> u64 {
+        let at = self.option("AT").and_then(|at| at.parse().ok()).map(from_unix_ms);
+        at.map_or(admitted + self.option("DELAY").map_or(0, duration), |at| at.max(admitted))
+    }
+}
+
+pub fn of(history: &History) -> Vec<Family<'_>> {
+    let mut families: Vec<Family<'_>> = Vec::new();
+    for call in &history.calls {
+        let words = &call.words[..];
+        let find = |keyword: &str| words.iter().position(|word| word == keyword);
+        match (call.name(), find("ADDJOB"), find("BODIES")) {
+            (name, Some(at), _) if words.len() >= at + 4 => {
+                let (source, body) =
+                    (if name == "ACKJOB" { Source::Chain } else { Source::Single }, &words[at + 2]);
+                match families.iter_mut().find(|family| family.body == body) {
+                    Some(family) => family.hear(call),
+                    None => families.push(Family::new(source, call, &words[at + 1], body, &words[at + 4..])),
+                }
+            }
+            ("ADDJOBS", _, Some(at)) if at >= 3 => {
+                let family = |(place, body)| {
+                    Family::new(Source::Batch(place), call, &words[1], String::as_str(body), &words[3..at])
+                };
+                families.extend(words[at + 1..].iter().enumerate().map(family));
+            }
+            ("CRON", ..) if call.word(1) == "SET" => {
+                let (queue, body) =
+                    (call.option("QUEUE").unwrap_or_default(), call.option("BODY").unwrap_or_default());
+                families.push(Family::new(Source::Schedule, call, queue, body, &words[3..]));
+            }
+            _ => {}
+        }
+    }
+    families
+}
+
+/// Adds a job to its family. Each time of a schedule starts a family of its own.
+pub fn join<'a>(families: &mut Vec<Family<'a>>, job: &'a Job, index: usize) -> Option<usize> {
+    let mut at = families.iter().position(|family| family.body == job.body)?;
+    if families[at].source == Source::Schedule {
+        let tick = Some(job.attribute("due").unwrap_or_default());
+        let known = families.iter().position(|family| family.body == job.body && family.tick == tick);
+        at = known.unwrap_or_else(|| {
+            let (sent, finished) = (job.created.min(job.born()).saturating_sub(super::SKEW), job.born());
+            families.push(Family { tick, sent, finished, ..families[at].clone() });
+            families.len() - 1
+        });
+    }
+    families[at].jobs.push(index);
+    Some(at)
+}

@@ -1,0 +1,256 @@
+//! Which job is next, and when: groups, priorities, limits, and jobs that fall due.
+
+use disque::aof::SyncPolicy;
+
+use super::super::SECOND;
+use super::super::disruption::{ALL_NODES, PROPAGATION};
+use super::super::history::{Reply, duration, ms};
+use super::families::Source;
+use super::{Delivery, Model, SKEW, Tracked};
+
+/// A job that falls due is queued within this time.
+const PROMPTLY: u64 = 3 * SECOND;
+
+impl<'a> Model<'a> {
+    pub(super) fn check_flow(&self) {
+        for job in self.jobs.iter().filter(|job| !job.has_twin) {
+            if let Some(first) = job.deliveries.first() {
+                self.check_group(job, first);
+            }
+            for delivery in job.deliveries.iter().filter(|delivery| delivery.call.answered) {
+                self.check_precedence(job, delivery);
+                self.check_rate(job, delivery);
+                self.check_in_flight(job, delivery);
+            }
+            self.check_falls_due(job);
+            self.check_retries(job);
+        }
+    }
+
+    /// A job is not delivered before the earlier jobs of its group have ended.
+    fn check_group(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let (family, at) = (self.family(job), delivery.at);
+        if job.group.is_none() || !job.is_first_hand() || family.id.is_none() || family.has("PREPARED") {
+            return;
+        }
+        for earlier in self
+            .jobs
+            .iter()
+            .filter(|other| other.group == job.group && other.queue == job.queue && other.is_first_hand())
+        {
+            let added = self.family(earlier);
+            let is_before = match (added.source, family.source) {
+                (Source::Batch(first), Source::Batch(second))
+                    if std::ptr::eq(added.call(), family.call()) =>
+                {
+                    first < second
+                }
+                _ => added.finished < family.sent,
+            };
+            let comes_later = earlier.deliveries.iter().any(|other| other.at > at) && !earlier.has_twin;
+            if !is_before
+                || !comes_later
+                || added.id.is_none()
+                || added.queue != family.queue
+                || added.has("PREPARED")
+            {
+                continue;
+            }
+            let policy = |field| self.policies.values(&job.queue, field, added.sent, at);
+            let is_strict = policy("group-order").must_be(&["strict"])
+                && job.is_root()
+                && self.history.aof == Some(SyncPolicy::Always);
+            let holds = if is_strict {
+                self.timeline.data_losses(ALL_NODES, added.sent, at) == 0
+            } else {
+                // With one copy, the other nodes cannot know of a job while its node restarts.
+                !self.timeline.has_fault(ALL_NODES, added.sent, at)
+                    && (earlier.replicate > 1 || self.timeline.is_quiet(added.sent, at))
+            };
+            if holds
+                && policy("group-in-flight").set().all(|limit| limit == "1")
+                && self.end_of(earlier, at).is_none()
+            {
+                let text = format!(
+                    "{} was delivered from {} before {} ({}) had ended",
+                    job.id, job.queue, earlier.id, earlier.body
+                );
+                self.report("group-out-of-order", at, &job.body, text);
+            }
+        }
+    }
+
+    /// A node serves the queues of a GETJOB in the order given, and within a queue the higher priority first.
+    fn check_precedence(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let (call, at) = (delivery.call, delivery.at);
+        let since = call.sent.saturating_sub(SECOND);
+        let queues: Vec<&String> = call.words.iter().skip_while(|word| *word != "FROM").collect();
+        let place = |queue: &str| queues.iter().position(|name| *name == queue);
+        for other in self
+            .jobs
+            .iter()
+            .filter(|other| other.group.is_none() && other.at(at).queued & (1 << call.node) != 0)
+        {
+            let policy = |field| self.policies.values(&other.queue, field, 0, at);
+            let kind = if other.queue == job.queue {
+                if other.priority <= job.priority || policy("aging").may_be_on() {
+                    continue;
+                }
+                "priority-ignored"
+            } else {
+                let is_limited = policy("rate").may_be_on()
+                    || policy("in-flight").lowest().is_some_and(|limit| limit < 100);
+                let is_first = place(&other.queue).is_some_and(|first| Some(first) < place(&job.queue));
+                if !is_first || call.has("COUNT") || is_limited || policy("pause").may_be(&["out", "all"]) {
+                    continue;
+                }
+                "queue-order-ignored"
+            };
+            if other.between(since, at + SKEW).all(|sample| sample.queued & (1 << call.node) != 0)
+                && self.timeline.is_quiet(since, at)
+            {
+                let text = format!(
+                    "n{} delivered {} while {} ({}) waited in {}",
+                    call.node, job.id, other.id, other.body, other.queue
+                );
+                self.report(kind, at, &job.body, text);
+            }
+        }
+    }
+
+    /// In any span, workers get what the rate allows in that time and 0.1 seconds more, and one job more.
+    fn check_rate(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let at = delivery.at;
+        let Some(rate) = self.policies.values(&job.queue, "rate", at, at).certain() else { return };
+        let Some((count, unit)) = rate.split_once('/') else { return };
+        let interval = duration(unit) / count.parse::<u64>().unwrap_or(1);
+        let deliveries =
+            self.jobs.iter().filter(|other| other.queue == job.queue).flat_map(|other| &other.deliveries);
+        let mut times: Vec<u64> = deliveries.map(|other| other.at).filter(|other| *other <= at).collect();
+        times.sort_unstable();
+        for (jobs, from) in (1..).zip(times.into_iter().rev()) {
+            if self.policies.values(&job.queue, "rate", from, at).certain() != Some(rate)
+                || self.timeline.has_fault(ALL_NODES, from, at)
+            {
+                return;
+            }
+            if jobs
+                > (at - from + SECOND / 10 + 2 * SKEW)
+                    .div_ceil(interval)
+                    .min((at - from + SECOND / 2) / interval)
+                    + 1
+            {
+                let text =
+                    format!("{jobs} deliveries from {} since {}; its rate is {rate}", job.queue, ms(from));
+                return self.report("rate-exceeded", at, &job.body, text);
+            }
+        }
+    }
+
+    fn check_in_flight(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let at = delivery.at;
+        let limit_since = |from| self.policies.values(&job.queue, "in-flight", from, at).highest();
+        let Some(limit) = limit_since(at) else { return };
+        let is_leased = |other: &&Tracked<'a>| {
+            other.deliveries.iter().rfind(|last| last.at <= at).is_some_and(|last| {
+                let is_open = other
+                    .calls
+                    .iter()
+                    .all(|call| call.sent > at || matches!(call.name(), "SHOW" | "WAITJOB"));
+                is_open
+                    && at + SKEW < self.lease_end(other, last, at)
+                    && other.gone() > at + PROPAGATION
+                    && self.effective("ENQUEUE").all(|call| !self.selects(call, other))
+                    && limit_since(last.at).is_some_and(|then| then <= limit)
+                    && self.timeline.is_quiet(last.at, at)
+            })
+        };
+        let leased = self.jobs.iter().filter(|other| other.queue == job.queue).filter(is_leased).count();
+        if leased > limit {
+            self.report(
+                "in-flight-exceeded",
+                at,
+                &job.body,
+                format!("workers have {leased} jobs of {}; the limit is {limit}", job.queue),
+            );
+        }
+    }
+
+    /// In a healthy cluster, the job is queued soon after `due`, or after its queue takes jobs again.
+    fn expect_queued(&self, kind: &'static str, job: &Tracked<'a>, since: u64, mut due: u64) {
+        while due < self.history.end
+            && self.policies.values(&job.queue, "pause", due, due + PROMPTLY).may_be(&["in", "all"])
+        {
+            due += SECOND;
+        }
+        let deadline = due + PROMPTLY;
+        let was_queued = job.between(since, deadline).any(|sample| sample.queued != 0)
+            || job.deliveries.iter().any(|delivery| (since..=deadline).contains(&delivery.at));
+        let is_excluded = || {
+            job.gone() <= deadline + SECOND
+                || self.end_of(job, deadline).is_some()
+                || self.dead_letter_cause(job, deadline).is_some()
+                || !self.moves(job, deadline).is_empty()
+                || job
+                    .effective(&["WORKING", "DEQUEUE", "NACK"])
+                    .any(|call| call.sent > since && call.sent <= deadline)
+        };
+        if !was_queued
+            && deadline < self.history.end
+            && self.timeline.is_quiet(job.admitted(), deadline)
+            && !is_excluded()
+        {
+            self.report(
+                kind,
+                deadline,
+                &job.body,
+                format!("{} was due in {} at {}, and is not queued", job.id, job.queue, ms(due)),
+            );
+        }
+    }
+
+    fn check_falls_due(&self, job: &Tracked<'a>) {
+        let family = self.family(job);
+        if !job.is_root()
+            || family.id.is_none()
+            || self.policies.routes(&job.queue, &[], family.sent, job.born()).may_be_topic
+        {
+            return;
+        }
+        let commit = job.effective(&["ENQUEUE"]).find(|call| call.succeeded()).map(|call| call.finished);
+        let ready = if family.has("PREPARED") { commit } else { Some(0) };
+        if let Some(ready) = ready {
+            self.expect_queued(
+                "due-job-not-queued",
+                job,
+                job.born(),
+                family.due_from(family.finished).max(ready),
+            );
+        }
+    }
+
+    /// A job comes back when the delay of its NACK is over, or when ENQUEUE IN finds it.
+    fn check_retries(&self, job: &Tracked<'a>) {
+        for nack in
+            job.effective(&["NACK"]).filter(|call| call.reply() == Some(&Reply::Int(1)) && job.retry > 0)
+        {
+            let Some(due) = nack.option("DELAY").map(|delay| nack.sent + duration(delay)) else { continue };
+            self.expect_queued("due-job-not-queued", job, nack.sent, due);
+            for call in self
+                .effective("ENQUEUE")
+                .filter(|call| call.option("STATE") == Some("retrying") && call.succeeded())
+            {
+                let is_found = call
+                    .option("FIND")
+                    .is_none_or(|text| text.contains('=') || nack.option("REASON") == Some(text));
+                let is_paused = self
+                    .policies
+                    .values(&job.queue, "pause", call.sent, call.finished)
+                    .may_be(&["in", "all"]);
+                if is_found && !is_paused && call.sent > nack.sent + PROPAGATION && self.selects(call, job) {
+                    self.expect_queued("enqueue-in-misses-job", job, nack.sent, call.finished);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The reference model: it reads the history of a run and reports what the documented behaviour cannot explain.
+//!
+//! Every added job has a body of its own, which its descendants share; together they are a *family*. Each job of a family
+//! needs an origin (`origins.rs`) and an end (`ends.rs`) that follow from requests and replies. Where a guarantee depends
+//! on the absence of a fault, the schedule decides, and only faults at the nodes concerned count. Routine operations are no
+//! faults. The model never uses the engine's own account of why a job ended.
+
+mod admission;
+mod deliveries;
+mod ends;
+mod families;
+mod flow;
+mod origins;
+mod policy;
+mod replicas;
+mod tasks;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use super::disruption::Timeline;
+use super::history::{Call, History, Job, duration, is_id};
+use super::{MS, Violation};
+use families::Family;
+use origins::Entry;
+use policy::Policies;
+
+/// How far the clocks of the nodes and of the model may differ, rounding included.
+const SKEW: u64 = 50 * MS;
+
+/// One job in a reply to GETJOB.
+#[derive(Clone, Copy, Debug)]
+struct Delivery<'a> {
+    call: &'a Call,
+    number: usize,
+    at: u64,
+    token: Option<i64>,
+}
+
+/// A job, and what the history says about it.
+struct Tracked<'a> {
+    job: &'a Job,
+    index: usize,
+    family: usize,
+    /// The calls that name its ID, in order.
+    calls: Vec<&'a Call>,
+    /// Those too whose reply was lost in a crash.
+    deliveries: Vec<Delivery<'a>>,
+    /// The ways in which it may have come into its queue.
+    origins: Vec<Entry>,
+    /// Another job has the same ID: both sides of a partition admitted the same key.
+    has_twin: bool,
+}
+
+impl<'a> std::ops::Deref for Tracked<'a> {
+    type Target = Job;
+
+    fn deref(&self) -> &Job {
+        self.job
+    }
+}
+
+impl<'a> Tracked<'a> {
+    /// The calls with one of these names that may have had an effect.
+    fn effective(&self, names: &'static [&str]) -> impl Iterator<Item = &'a Call> {
+        self.calls.iter().copied().filter(|call| names.contains(&call.name()) && call.may_have_run())
+    }
+
+    fn was_queued(&self) -> bool {
+        self.samples.iter().any(|sample| sample.queued != 0) || !self.deliveries.is_empty()
+    }
+
+    fn lease(&self, delivery: &Delivery<'_>) -> u64 {
+        delivery.call.option("LEASE").map_or(self.retry, duration)
+    }
+}
+
+struct Model<'a> {
+    history: &'a History,
+    timeline: &'a Timeline,
+    policies: Policies<'a>,
+    families: Vec<Family<'a>>,
+    jobs: Vec<Tracked<'a>>,
+    violations: RefCell<Vec<Violation>>,
+}
+
+/// The violations, and how many jobs ended in each way.
+pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>) {
+    let mut model = Model {
+        history,
+        timeline: &history.timeline,
+        policies: Policies::of(history),
+        families: families::of(history),
+        jobs: Vec::new(),
+        violations: RefCell::default(),
+    };
+    model.track_jobs();
+    model.find_origins();
+    let ends = model.check_ends();
+    model.check_origins();
+    model.check_admission();
+    model.check_deliveries();
+    model.check_replicas();
+    model.check_flow();
+    model.check_tasks();
+    (model.violations.into_inner(), ends)
+}
+
+impl<'a> Model<'a> {
+    fn track_jobs(&mut self) {
+        let mut by_id: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for job in &self.history.jobs {
+            let Some(family) = families::join(&mut self.families, job, self.jobs.len()) else {
+                self.report("job-invented", job.born(), &job.body, format!("nobody added {}", job.id));
+                continue;
+            };
+            let index = self.jobs.len();
+            by_id.entry(&job.id).or_default().push(index);
+            let (calls, deliveries, origins) = Default::default();
+            self.jobs.push(Tracked { job, index, family, calls, deliveries, origins, has_twin: false });
+        }
+        for index in by_id.values().filter(|jobs| jobs.len() > 1).flatten() {
+            self.jobs[*index].has_twin = true;
+        }
+        for (number, call) in self.history.calls.iter().enumerate() {
+            for index in
+                call.words.iter().filter(|word| is_id(word)).filter_map(|id| by_id.get(id.as_str())).flatten()
+            {
+                self.jobs[*index].calls.push(call);
+            }
+            let Some((at, reply)) = call.result.as_ref().filter(|_| call.name() == "GETJOB") else {
+                continue;
+            };
+            for row in reply.items() {
+                let [queue, id, body] = [0, 1, 2].map(|index| row.text_at(index).unwrap_or_default());
+                let mut known = by_id.get(id).into_iter().flatten();
+                match known.find(|index| self.jobs[**index].body == body && self.jobs[**index].queue == queue)
+                {
+                    Some(index) => self.jobs[*index].deliveries.push(Delivery {
+                        call,
+                        number,
+                        at: *at,
+                        token: row.token(),
+                    }),
+                    // The census misses only what a process held for less than one event before it crashed.
+                    None if self.timeline.has_fault(1 << call.node, *at, *at) => {}
+                    None => self.report("job-invented", *at, body, format!("no node stored {id} in {queue}")),
+                }
+            }
+        }
+        self.jobs.iter_mut().for_each(|job| job.deliveries.sort_by_key(|delivery| delivery.at));
+    }
+
+    /// Reports each rule once per family.
+    fn report(&self, kind: &'static str, at: u64, body: &str, text: String) {
+        let mut violations = self.violations.borrow_mut();
+        let body = Some(body.to_owned()).filter(|body| !body.is_empty());
+        if !violations.iter().any(|known| known.kind == kind && known.body == body) {
+            violations.push(Violation { kind, at, body, text });
+        }
+    }
+
+    fn family(&self, job: &Tracked<'_>) -> &Family<'a> {
+        &self.families[job.family]
+    }
+
+    fn members(&self, family: usize) -> impl Iterator<Item = &Tracked<'a>> {
+        self.families[family].jobs.iter().map(|index| &self.jobs[*index])
+    }
+
+    /// The calls with this name that may have had an effect.
+    fn effective(&self, name: &'static str) -> impl Iterator<Item = &'a Call> + use<'a> {
+        self.history.calls.iter().filter(move |call| call.name() == name && call.may_have_run())
+    }
+
+    /// When all nodes have done what a call asked for.
+    fn settled(&self, call: &Call) -> u64 {
+        self.timeline.settled(call.finished.min(self.history.end))
+    }
+}
+
+/// Whether a queue's name, or a prefix with `*`, stands for the queue.
+fn matches(name: &str, queue: &str) -> bool {
+    name.strip_suffix('*').map_or(name == queue, |prefix| queue.starts_with(prefix))
+}
+
+/// Whether attributes pass one of the generator's filters.
+fn passes(filter: Option<&str>, attributes: &[(String, String)]) -> bool {
+    let words: Vec<&str> = filter.unwrap_or_default().split_whitespace().collect();
+    let value = |name: &str| attributes.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
+    match words[..] {
+        [] => true,
+        [name, "=", wanted] => value(name) == Some(wanted),
+        [name, "!=", unwanted] => value(name) != Some(unwanted),
+        [name, "EXISTS"] => value(name).is_some(),
+        _ => panic!("the model does not know the filter {filter:?}"),
+    }
+}

@@ -1,0 +1,349 @@
+//! How jobs come into queues: by a producer, or from another job of their family. Each stored job needs such an origin, and
+//! has the properties that its origin gives it.
+
+use super::super::SECOND;
+use super::super::disruption::ALL_NODES;
+use super::super::history::{Call, duration, ms};
+use super::families::Source;
+use super::{Model, SKEW, Tracked, passes};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Producer,
+    DeadLetter,
+    Move,
+    /// A dead letter goes back to its queue.
+    Redrive,
+    Replay,
+    StatusCheck,
+}
+
+/// A job may have entered this queue between two times.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub origin: Origin,
+    /// Through a binding of the queue that it was sent to.
+    pub fanned_out: bool,
+    pub queue: String,
+    pub from: u64,
+    pub to: u64,
+    /// The job that it follows from.
+    pub source: Option<usize>,
+}
+
+impl Tracked<'_> {
+    pub(super) fn may_be_from(&self, origin: Origin) -> bool {
+        self.origins.iter().any(|entry| entry.origin == origin)
+    }
+
+    /// Whether it is the job that the producer added, or its copy in a bound queue.
+    pub(super) fn is_first_hand(&self) -> bool {
+        !self.origins.is_empty() && self.origins.iter().all(|entry| entry.origin == Origin::Producer)
+    }
+
+    /// Whether it is the very job that the producer added.
+    pub(super) fn is_root(&self) -> bool {
+        self.is_first_hand() && self.origins.iter().all(|entry| !entry.fanned_out)
+    }
+
+    /// The earliest time at which it may have been admitted.
+    pub(super) fn admitted(&self) -> u64 {
+        let from = self.origins.iter().map(|entry| entry.from).min().unwrap_or(0);
+        from.min(self.born())
+    }
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn find_origins(&mut self) {
+        for family in 0..self.families.len() {
+            let entries = self.entries(family);
+            for index in self.families[family].jobs.clone() {
+                let job = &self.jobs[index];
+                let fits = |entry: &&Entry| {
+                    entry.queue == job.queue && entry.source != Some(index) && entry.from <= job.born() + SKEW
+                };
+                let mut origins: Vec<Entry> = entries.iter().filter(fits).cloned().collect();
+                // The reply names the producer's own job.
+                if let Some(id) =
+                    self.families[family].id.filter(|id| self.members(family).any(|job| job.id == *id))
+                {
+                    let is_own = |entry: &Entry| entry.origin == Origin::Producer && !entry.fanned_out;
+                    let is_repeated = self.families[family].calls.len() > 1;
+                    origins.retain(|entry| is_own(entry) == (job.id == id) || (is_repeated && is_own(entry)));
+                }
+                self.jobs[index].origins = origins;
+            }
+        }
+    }
+
+    fn entries(&self, index: usize) -> Vec<Entry> {
+        let family = &self.families[index];
+        let mut entries = Vec::new();
+        let mut push = |origin, queue: &str, (from, to), source| {
+            entries.push(Entry { origin, fanned_out: false, queue: queue.to_owned(), from, to, source });
+        };
+        if family.calls.iter().any(|call| call.may_have_run()) {
+            // A keyed job is still added when its producer's time is up.
+            let to = if family.id.is_some() { family.finished } else { u64::MAX };
+            push(Origin::Producer, family.queue, (family.sent, to), None);
+        }
+        for job in self.members(index) {
+            let (source, gone) = (Some(job.index), job.gone());
+            if let Some(since) = self.dead_letter_cause(job, gone) {
+                for queue in self.dead_queues(&job.queue, since, gone) {
+                    push(Origin::DeadLetter, &queue, (since, gone.saturating_add(SKEW)), source);
+                }
+            }
+            for (call, queue) in self.moves(job, gone).into_iter().chain(self.late_moves(job)) {
+                let origin =
+                    if job.dead_from.as_deref() == Some(queue) { Origin::Redrive } else { Origin::Move };
+                push(origin, queue, (call.sent.max(job.born()), gone), source);
+            }
+            for call in self.replays(index, &job.queue, job.created) {
+                push(
+                    Origin::Replay,
+                    call.option("INTO").unwrap_or(call.word(1)),
+                    (call.sent, u64::MAX),
+                    source,
+                );
+            }
+            if let Some(first) = family.option("PREPARED").map(duration).filter(|_| job.queue == family.queue)
+            {
+                let from = family.sent + first;
+                push(
+                    Origin::StatusCheck,
+                    &format!("{}.check", job.queue),
+                    (from, gone.saturating_add(SKEW)),
+                    source,
+                );
+            }
+        }
+        self.add_fan_out(index, &mut entries, 0);
+        // A job can be distributed, dropped or dead-lettered before any node has shown it.
+        let count = entries.len();
+        for Entry { queue, from, to, .. } in entries.clone() {
+            let may_be_unseen = self.policies.routes(&queue, &[], from, to).may_be_topic
+                || self.may_overflow(&queue, from, to, &["drop-oldest", "drop-newest", "dead"]);
+            for call in self.replays(index, &queue, from).into_iter().filter(|_| may_be_unseen) {
+                let queue = call.option("INTO").unwrap_or(call.word(1)).to_owned();
+                entries.push(Entry {
+                    origin: Origin::Replay,
+                    fanned_out: false,
+                    queue,
+                    from: call.sent,
+                    to: u64::MAX,
+                    source: None,
+                });
+            }
+            if self.may_overflow(&queue, from, to, &["dead"]) {
+                for queue in self.dead_queues(&queue, from, to) {
+                    entries.push(Entry {
+                        origin: Origin::DeadLetter,
+                        fanned_out: false,
+                        queue,
+                        from,
+                        to,
+                        source: None,
+                    });
+                }
+            }
+        }
+        self.add_fan_out(index, &mut entries, count);
+        entries
+    }
+
+    fn add_fan_out(&self, family: usize, entries: &mut Vec<Entry>, first: usize) {
+        for entry in entries[first..].to_vec() {
+            let routes =
+                self.policies.routes(&entry.queue, &self.families[family].attributes, entry.from, entry.to);
+            entries.extend(routes.may.iter().map(|queue| Entry {
+                fanned_out: true,
+                queue: (*queue).to_owned(),
+                ..entry.clone()
+            }));
+        }
+    }
+
+    pub(super) fn dead_queues(&self, queue: &str, from: u64, to: u64) -> Vec<String> {
+        let names = self.policies.values(queue, "dead-queue", from, to).0;
+        let mut queues: Vec<String> =
+            names.iter().map(|name| name.map_or(format!("{queue}.dead"), str::to_owned)).collect();
+        queues.dedup();
+        queues
+    }
+
+    /// The commands that may have moved the job by then, and where to. MOVE takes only the jobs that existed at its start.
+    pub(super) fn moves(&self, job: &Tracked<'a>, by: u64) -> Vec<(&'a Call, &'a str)> {
+        let existed = |call: &Call| job.created.min(job.born()) <= call.sent + SKEW;
+        let redrives = self
+            .effective("ENQUEUE")
+            .filter(|call| call.option("STATE") == Some("dead") && self.selects(call, job));
+        let redrives = redrives.filter_map(|call| Some((call, job.job.dead_from.as_deref()?)));
+        self.moves_of_queue(job)
+            .filter(|(call, _)| existed(call))
+            .chain(redrives)
+            .filter(|(call, _)| call.sent <= by)
+            .collect()
+    }
+
+    fn moves_of_queue(&self, job: &Tracked<'a>) -> impl Iterator<Item = (&'a Call, &'a str)> {
+        let moves = self.effective("MOVE").filter(|call| {
+            let is_start = !call.has("STATE") && !call.has("STOP");
+            is_start && call.word(1) == job.queue && passes(call.option("WHERE"), &job.attributes)
+        });
+        moves.filter_map(|call| {
+            let to = Some(call.word(2)).filter(|word| !matches!(*word, "" | "COUNT" | "RATE" | "WHERE"));
+            Some((call, to.or(job.job.dead_from.as_deref())?))
+        })
+    }
+
+    /// The earlier MOVE that has taken the job, to judge by a successor. That is one violation, not a loss and an invention.
+    pub(super) fn late_moves(&self, job: &Tracked<'a>) -> Vec<(&'a Call, &'a str)> {
+        let has_successor = |queue: &str| {
+            let mut later =
+                self.members(job.family).filter(|next| next.index != job.index && next.queue == queue);
+            later.any(|next| (job.born()..=job.gone().saturating_add(SECOND)).contains(&next.born()))
+        };
+        let is_late = |call: &Call| call.sent + SKEW < job.created.min(job.born());
+        self.moves_of_queue(job)
+            .filter(|(call, queue)| job.was_queued() && is_late(call) && has_successor(queue))
+            .collect()
+    }
+
+    /// The REPLAY commands that may have found a job of the family that entered the queue then.
+    fn replays(&self, family: usize, queue: &str, created: u64) -> Vec<&'a Call> {
+        let finds = |call: &&Call| {
+            let is_start = !call.has("STATE") && !call.has("STOP") && call.word(1) == queue;
+            is_start
+                && created <= call.sent + SKEW
+                && passes(call.option("WHERE"), &self.families[family].attributes)
+                && self.policies.values(queue, "keep-body", 0, u64::MAX).may_be(&["yes"])
+        };
+        self.effective("REPLAY").filter(finds).collect()
+    }
+
+    pub(super) fn check_origins(&self) {
+        for job in &self.jobs {
+            if job.origins.is_empty() {
+                self.report_unexplained(job);
+                continue;
+            }
+            self.check_multiplicity(job);
+            self.check_properties(job);
+            self.check_defaults(job);
+        }
+    }
+
+    fn report_unexplained(&self, job: &Tracked<'a>) {
+        let (family, Tracked { job: facts, .. }) = (self.family(job), job);
+        let (id, queue) = (&facts.id, &facts.queue);
+        let (kind, text) = if !family.calls.iter().any(|call| call.may_have_run()) {
+            ("refused-job-exists", format!("{id} is in {queue} although the request was refused"))
+        } else if job.dead_from.is_some() {
+            (
+                "dead-letter-without-cause",
+                format!("{id} is in {queue}, but no delivery limit, NACK DEAD or policy asks for it"),
+            )
+        } else {
+            ("job-without-origin", format!("nothing explains {id} in {queue}"))
+        };
+        self.report(kind, job.born(), &job.body, text);
+    }
+
+    /// Each origin makes one job.
+    fn check_multiplicity(&self, job: &Tracked<'a>) {
+        let family = self.family(job);
+        let siblings = || {
+            self.members(job.family).filter(|other| other.queue == job.queue && other.born() <= job.born())
+        };
+        let mut allowed =
+            siblings().filter(|other| !other.is_root()).map(|other| other.origins.len()).max().unwrap_or(0);
+        allowed += usize::from(siblings().any(Tracked::is_root));
+        if family.source == Source::Schedule {
+            allowed *= 1 + self.effective("CRON").filter(|call| call.word(1) == "RUN").count();
+        }
+        // These find their earlier job by a key, which needs all nodes to answer.
+        let is_keyed =
+            job.may_be_from(Origin::Replay) || matches!(family.source, Source::Chain | Source::Schedule);
+        let is_unbounded = job.may_be_from(Origin::StatusCheck)
+            || (is_keyed && self.timeline.has_fault(ALL_NODES, family.sent, job.born()));
+        let count = siblings().filter(|other| !other.origins.is_empty()).count();
+        if count > allowed && !is_unbounded {
+            let text = format!(
+                "{} is job number {count} of its family in {}; {allowed} can be explained",
+                job.id, job.queue
+            );
+            self.report("job-doubled", job.born(), &job.body, text);
+        }
+    }
+
+    /// Descendants keep attributes and group.
+    fn check_properties(&self, job: &Tracked<'a>) {
+        let family = self.family(job);
+        let report = |kind, text: String| {
+            self.report(kind, job.born(), &job.body, format!("{} in {} {text}", job.id, job.queue))
+        };
+        if let Some(lost) = family.attributes.iter().find(|pair| !job.attributes.contains(pair)) {
+            report("attribute-lost", format!("lacks {lost:?}"));
+        }
+        let is_check = job.attribute("prepared-job").is_some();
+        if family.option("GROUP") != job.group.as_deref() && !is_check {
+            report("group-lost", format!("has the group {:?}", job.group));
+        }
+        let keeps_retry =
+            job.origins.iter().all(|entry| matches!(entry.origin, Origin::Producer | Origin::Redrive));
+        let is_replayed = self.members(job.family).any(|other| other.may_be_from(Origin::Replay));
+        if let Some(retry) = family
+            .option("RETRY")
+            .map(duration)
+            .filter(|_| keeps_retry && !is_check && !is_replayed && job.was_queued())
+            && retry != job.retry
+        {
+            report("retry-changed", format!("has a retry time of {} ms", ms(job.retry)));
+        }
+    }
+
+    /// Without an option, the policy of the job's own queue gives TTL and replicas. TTL by default counts from the due time.
+    fn check_defaults(&self, job: &Tracked<'a>) {
+        let family = self.family(job);
+        if !job.is_first_hand()
+            || job.has_twin
+            || self.policies.routes(&job.queue, &[], family.sent, job.born()).may_be_topic
+        {
+            return;
+        }
+        let policy = |queue, field| self.policies.values(queue, field, family.sent, job.born());
+        let ttls = |queue| policy(queue, "ttl").0.into_iter().map(|ttl| duration(ttl.unwrap_or("1d")));
+        let shortest = match family.option("TTL") {
+            Some(ttl) => duration(ttl) + if family.has("AT") { family.due() } else { family.sent },
+            None if policy(&job.queue, "ttl").certain().is_some() => {
+                family.sent + ttls(&job.queue).min().unwrap_or(0)
+            }
+            None if job.is_root() && !policy(&job.queue, "ttl").may_be_on() => family.due() + duration("1d"),
+            None => family.sent + ttls(&job.queue).chain(ttls(family.queue)).min().unwrap_or(0),
+        };
+        if job.expires + SECOND / 5 < shortest {
+            let text = format!(
+                "{} in {} expires at {}, not at {}",
+                job.id,
+                job.queue,
+                ms(job.expires),
+                ms(shortest)
+            );
+            self.report(
+                if job.is_root() { "ttl-too-short" } else { "fan-out-ignores-policy" },
+                job.born(),
+                &job.body,
+                text,
+            );
+        }
+        let wanted = policy(&job.queue, "replicate").highest().min(policy(&job.queue, "replicate").lowest());
+        if !job.is_root() && wanted.is_some_and(|wanted| usize::from(job.replicate) < wanted) {
+            let text = format!(
+                "{} in {} is to have {} copies, its queue asks for {wanted:?}",
+                job.id, job.queue, job.replicate
+            );
+            self.report("fan-out-ignores-policy", job.born(), &job.body, text);
+        }
+    }
+}

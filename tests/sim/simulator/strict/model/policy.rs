@@ -1,0 +1,197 @@
+//! Which policy values and bindings a queue may have had at any node during some time. A value is certain if there is only one.
+
+use std::collections::BTreeSet;
+
+use super::super::history::{Call, History, duration};
+use super::matches;
+
+/// QCONF SET and DEL, PAUSE, QBIND or QUNBIND, for one field.
+#[derive(Debug)]
+struct Change<'a> {
+    name: &'a str,
+    /// `*` is every field. A binding is `bind/` and its queue.
+    field: String,
+    value: Option<&'a str>,
+    call: &'a Call,
+    /// When all nodes know of it.
+    settled: u64,
+    /// False if it holds at one node only, or may have been lost.
+    is_certain: bool,
+}
+
+#[derive(Debug)]
+pub struct Policies<'a> {
+    changes: Vec<Change<'a>>,
+}
+
+/// Possible values of a field. `None` is the default.
+#[derive(Debug)]
+pub struct Values<'a>(pub Vec<Option<&'a str>>);
+
+impl<'a> Values<'a> {
+    /// The value that was set, if no other is possible.
+    pub fn certain(&self) -> Option<&'a str> {
+        self.0[0].filter(|_| self.0.iter().all(|value| *value == self.0[0]))
+    }
+
+    pub fn set(&self) -> impl Iterator<Item = &'a str> {
+        self.0.iter().flatten().copied()
+    }
+
+    pub fn may_be(&self, wanted: &[&str]) -> bool {
+        self.set().any(|value| wanted.contains(&value))
+    }
+
+    pub fn must_be(&self, wanted: &[&str]) -> bool {
+        self.0.iter().all(|value| value.is_some_and(|value| wanted.contains(&value)))
+    }
+
+    /// Whether it may be anything but the default and 0.
+    pub fn may_be_on(&self) -> bool {
+        self.set().any(|value| value != "0")
+    }
+
+    /// The lowest limit that may apply.
+    pub fn lowest(&self) -> Option<usize> {
+        self.set().filter_map(|value| value.parse().ok()).filter(|limit| *limit > 0).min()
+    }
+
+    /// The highest limit, if one applies for certain.
+    pub fn highest(&self) -> Option<usize> {
+        let limit =
+            |value: &Option<&str>| value.and_then(|value| value.parse().ok()).filter(|limit| *limit > 0);
+        self.0.iter().map(limit).collect::<Option<Vec<usize>>>()?.into_iter().max()
+    }
+}
+
+/// What becomes of a job that enters a queue.
+#[derive(Debug, Default)]
+pub struct Routes<'a> {
+    /// The queue may have had no binding.
+    pub may_stay: bool,
+    pub may_be_topic: bool,
+    /// The bound queues that may get a job, and those that must.
+    pub may: BTreeSet<&'a str>,
+    pub must: BTreeSet<&'a str>,
+}
+
+impl<'a> Policies<'a> {
+    pub fn of(history: &'a History) -> Policies<'a> {
+        let mut changes = Vec::new();
+        for call in history.calls.iter().filter(|call| call.may_have_run()) {
+            let mut push = |name, field: &str, value, is_global: bool| {
+                let settled = history.timeline.settled(call.sent);
+                let is_lost = history.timeline.may_forget(1 << call.node, call.sent, settled);
+                let is_certain = is_global && call.succeeded() && !is_lost;
+                changes.push(Change { name, field: field.to_owned(), value, call, settled, is_certain });
+            };
+            match (call.name(), call.word(1)) {
+                ("QCONF", "SET") => {
+                    call.words[3..]
+                        .chunks(2)
+                        .for_each(|pair| push(call.word(2), &pair[0], Some(pair[1].as_str()), true));
+                }
+                ("QCONF", "DEL") if call.words.len() == 3 => push(call.word(2), "*", None, true),
+                ("QCONF", "DEL") => {
+                    call.words[3..].iter().for_each(|field| push(call.word(2), field, None, true))
+                }
+                ("PAUSE", queue) if !call.has("state") => {
+                    push(queue, "pause", Some(call.word(2)), call.has("bcast"));
+                    // It removes the value if no wildcard pauses the queue.
+                    if call.has("none") {
+                        push(queue, "pause", None, call.has("bcast"));
+                    }
+                }
+                ("QBIND" | "QUNBIND", topic) => {
+                    let filter = (call.name() == "QBIND").then(|| call.option("WHERE").unwrap_or(""));
+                    push(topic, &format!("bind/{}", call.word(2)), filter, true);
+                }
+                _ => {}
+            }
+        }
+        Policies { changes }
+    }
+
+    /// The values set under exactly this name.
+    pub fn own(&self, name: &str, field: &str, from: u64, to: u64) -> Values<'a> {
+        let is_exempt = field.starts_with("tenant-") || field.starts_with("bind/") || field == "purged-until";
+        let concerns =
+            |change: &&Change<'_>| change.name == name && (change.field == field || change.field == "*");
+        let changes: Vec<&Change<'a>> = self.changes.iter().filter(concerns).collect();
+        let in_force = || {
+            changes.iter().filter(|change| {
+                change.is_certain && change.settled <= from && !(is_exempt && change.field == "*")
+            })
+        };
+        let mut values = if in_force().next().is_none() { vec![None] } else { Vec::new() };
+        for change in changes.iter().filter(|change| change.call.sent <= to) {
+            let replaces = |later: &&&Change<'_>| {
+                change.settled <= later.call.sent
+                    || (later.call.node == change.call.node && later.call.sent > change.call.sent)
+            };
+            if !in_force().any(|later| replaces(&later)) {
+                values.push(change.value);
+            }
+        }
+        // An idle queue is removed with its policy.
+        if field != "idle-delete" && !values.contains(&None) && self.may_be_idle(name, to) {
+            values.push(None);
+        }
+        Values(values)
+    }
+
+    /// The names that stand for a queue, the most specific one first.
+    fn names_for(&self, queue: &str) -> Vec<&'a str> {
+        let mut names: Vec<&str> =
+            self.changes.iter().map(|change| change.name).filter(|name| matches(name, queue)).collect();
+        names.sort_by_key(|name| (name.ends_with('*'), usize::MAX - name.len()));
+        names.dedup();
+        names
+    }
+
+    pub fn values(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {
+        let mut values = Vec::new();
+        for name in self.names_for(queue) {
+            let own = self.own(name, field, from, to);
+            values.extend(own.set().map(Some));
+            if !own.0.contains(&None) {
+                return Values(values);
+            }
+        }
+        values.push(None);
+        Values(values)
+    }
+
+    /// Whether anything was ever set for the queue.
+    pub fn has_any(&self, queue: &str) -> bool {
+        !self.names_for(queue).is_empty()
+    }
+
+    /// Whether the queue may have been removed for lack of workers by then, with its bindings and jobs.
+    pub fn may_be_idle(&self, queue: &str, by: u64) -> bool {
+        let bound = self.changes.iter().find(|change| change.field.strip_prefix("bind/") == Some(queue));
+        let idle =
+            self.values(queue, "idle-delete", 0, by).set().map(duration).filter(|idle| *idle > 0).min();
+        bound.zip(idle).is_some_and(|(bound, idle)| bound.call.sent <= by && idle <= by)
+    }
+
+    /// Every binding whose name stands for the topic applies.
+    pub fn routes(&self, topic: &str, attributes: &[(String, String)], from: u64, to: u64) -> Routes<'a> {
+        let mut routes = Routes { may_stay: true, ..Routes::default() };
+        for change in
+            self.changes.iter().filter(|change| change.call.name() == "QBIND" && matches(change.name, topic))
+        {
+            let queue = change.call.word(2);
+            let mut filters = self.own(change.name, &change.field, from, to);
+            if self.may_be_idle(queue, to) {
+                filters.0.push(None);
+            }
+            routes.may_be_topic |= filters.set().next().is_some();
+            routes.may_stay &= filters.0.contains(&None);
+            let admits = |filter: &Option<&str>| filter.is_some() && super::passes(*filter, attributes);
+            routes.may.extend(filters.0.iter().any(admits).then_some(queue));
+            routes.must.extend(filters.0.iter().all(admits).then_some(queue));
+        }
+        routes
+    }
+}

@@ -1,0 +1,160 @@
+//! A confirmed job has the replicas that its producer was promised. Only a loss of data, or a drain that leaves too few nodes,
+//! lowers their number, and repair restores it. During a hand-off a node counts if it has the source or the replacement.
+
+use super::super::SECOND;
+use super::super::scenario::{Nodes, show_nodes};
+use super::families::Source;
+use super::origins::Origin;
+use super::{Model, Tracked};
+
+/// The replicas of a family.
+#[derive(Clone, Copy, Debug)]
+struct Promise {
+    /// As many existed when the producer got its reply.
+    confirmed: u32,
+    /// Repair makes as many.
+    wanted: u32,
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn check_replicas(&self) {
+        for (index, family) in self.families.iter().enumerate() {
+            let is_special = |job: &Tracked<'_>| {
+                job.retry == 0
+                    || job.has_twin
+                    || job.may_be_from(Origin::Replay)
+                    || job.effective(&["DELJOB"]).next().is_some()
+            };
+            if family.source == Source::Schedule
+                || family.id.is_none()
+                || !self.is_confirmed(index)
+                || self.members(index).any(is_special)
+            {
+                continue;
+            }
+            let promise = self.promise(index);
+            self.check_confirmation(index, promise);
+            let mut times: Vec<u64> =
+                self.members(index).flat_map(|job| &job.samples).map(|sample| sample.at).collect();
+            let repairs = self
+                .timeline
+                .entries
+                .iter()
+                .map(|entry| self.timeline.quiet_for(self.timeline.repair_time, entry.from) + 1);
+            times.extend(repairs.chain([family.finished + self.timeline.repair_time + 1]));
+            times.retain(|at| *at > family.finished && *at < self.history.end);
+            times.sort_unstable();
+            times.into_iter().any(|at| self.check_count(index, promise, at));
+        }
+    }
+
+    fn promise(&self, index: usize) -> Promise {
+        let family = &self.families[index];
+        let by_policy = self.policies.values(family.queue, "replicate", family.sent, family.finished).0;
+        let values = family.option("REPLICATE").map_or(by_policy, |copies| vec![Some(copies)]);
+        let lowest = |default| {
+            values
+                .iter()
+                .map(|value| value.and_then(|value| value.parse().ok()).unwrap_or(default))
+                .min()
+                .unwrap_or(1)
+        };
+        // By default two copies are enough while nodes are away or refuse them.
+        let is_quiet = self.timeline.is_quiet(family.sent, family.finished);
+        let default =
+            if is_quiet && !self.may_refuse_copies(index, family.sent, family.finished) { 3 } else { 2 };
+        // A repeated key returns the job, however many copies it has by then.
+        let is_unconfirmed = family.has("ASYNC") || family.calls.len() > 1;
+        Promise { confirmed: if is_unconfirmed { 1 } else { lowest(default) }, wanted: lowest(3) }
+    }
+
+    fn may_refuse_copies(&self, index: usize, from: u64, to: u64) -> bool {
+        self.members(index)
+            .any(|job| self.policies.values(&job.queue, "pause", from, to).may_be(&["in", "all"]))
+    }
+
+    fn holders_of_family(&self, index: usize, from: u64, to: u64) -> Nodes {
+        self.members(index).flat_map(|job| job.between(from, to)).fold(0, |nodes, sample| nodes | sample.held)
+    }
+
+    fn check_confirmation(&self, index: usize, promise: Promise) {
+        let family = &self.families[index];
+        let holders = self.holders_of_family(index, 0, family.finished);
+        // A job that is over needs no copies, but a dead letter does.
+        let goes_on = self.members(index).any(|job| self.survives(job, family.finished));
+        // The adding node shows its own copy only after the reply.
+        if goes_on
+            && !family.has("ASYNC")
+            && (holders | 1 << family.call().node).count_ones() < promise.confirmed
+        {
+            let text = format!(
+                "the producer was promised {} copies, and [{}] had one",
+                promise.confirmed,
+                show_nodes(holders)
+            );
+            self.report("confirmed-without-replicas", family.finished, family.body, text);
+        }
+    }
+
+    /// Whether the job exists at this time and is not on its way out.
+    fn survives(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let later = self.timeline.settled(at) + 2 * SECOND;
+        let is_ended = |job: &Tracked<'_>| {
+            job.effective(&["ACKJOB", "FASTACK", "CANCEL"]).any(|call| call.sent <= later)
+        };
+        // The end of a job withdraws what was being made of it.
+        let mut sources = job.origins.iter().filter_map(|entry| entry.source);
+        let is_ending = is_ended(job)
+            || sources.any(|source| is_ended(&self.jobs[source]))
+            || self.members(job.family).any(|parent| !parent.was_queued() && is_ended(parent));
+        // A purge is a background scan at each node. Other ends take long only to reach a node that was away.
+        let may_linger = || match self.end_of(job, at) {
+            None | Some("moved" | "dead-lettered") => false,
+            Some(end) => end == "purged" || !self.timeline.is_quiet(job.born(), at),
+        };
+        job.born() <= at + SECOND
+            && job.gone() > later
+            && job.at(later).held != 0
+            && !is_ending
+            && !may_linger()
+    }
+
+    /// True if it has reported a violation.
+    fn check_count(&self, index: usize, promise: Promise, at: u64) -> bool {
+        let family = &self.families[index];
+        // Copies that are on their way count.
+        let holders = self.holders_of_family(index, at, at + SECOND);
+        if holders.count_ones() >= promise.wanted || !self.members(index).any(|job| self.survives(job, at)) {
+            return false;
+        }
+        let repaired = self.timeline.last_repaired(at);
+        let is_due = repaired == at && at > family.finished + self.timeline.repair_time;
+        let since = repaired.max(family.sent);
+        let staying = self.timeline.fewest_staying(since, at);
+        let lost = self.timeline.data_losses(self.holders_of_family(index, 0, at), since, at);
+        let (kind, needed) = match is_due {
+            true if self.may_refuse_copies(index, 0, at) => {
+                ("repair-blocked-by-pause", promise.wanted.min(staying))
+            }
+            true => ("replicas-not-repaired", promise.wanted.min(staying)),
+            // The TTL of a source ends whether or not its dead letter could be copied.
+            false
+                if self.members(index).any(|job| (since..=at + SECOND).contains(&job.expires))
+                    && !self.timeline.is_quiet(since, at) =>
+            {
+                return false;
+            }
+            false => ("replicas-lowered", promise.confirmed.min(staying).saturating_sub(lost)),
+        };
+        let is_short = holders.count_ones() < needed;
+        if is_short {
+            self.report(
+                kind,
+                at,
+                family.body,
+                format!("[{}] have a copy; {needed} nodes must", show_nodes(holders)),
+            );
+        }
+        is_short
+    }
+}

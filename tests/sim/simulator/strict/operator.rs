@@ -1,0 +1,300 @@
+//! Carries out routine operations and faults, and keeps them inside the fault model:
+//!
+//! * One node at a time is stopped, crashed, drained, added or removed. Network, disk and memory faults overlap freely.
+//! * A node loses its data only when the cluster has had time to repair the previous loss or drain.
+//! * At least three members remain.
+
+use std::collections::VecDeque;
+
+use disque::engine::{Control, Input};
+use disque::types::NodeId;
+
+use super::super::plan::{Fault, Kind as WorldFault};
+use super::cluster::Cluster;
+use super::disruption::{Disruption, Kind, Timeline};
+use super::scenario::{Nodes, Scenario, nodes_in};
+use super::{MS, SECOND, Violation};
+
+const MAXMEMORY: u64 = 1 << 30;
+/// How long a drain or a join may take in a healthy cluster. A drain may wait for the longest lease.
+const OPERATION_LIMIT: u64 = 360 * SECOND;
+/// A drained node is stopped when it has had no job for so long.
+const EMPTY_FOR: u64 = 100 * MS;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Order {
+    pub kind: Kind,
+    pub node: usize,
+    pub others: Nodes,
+    pub lasts: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// Ends at this time.
+    Until(u64),
+    /// The node last had a job at this time.
+    Draining(u64),
+    Joining,
+    /// It is over, and ends when the node runs again.
+    Starting,
+}
+
+#[derive(Debug)]
+struct Running {
+    order: Order,
+    /// Its place in the timeline.
+    entry: usize,
+    stage: Stage,
+    id: Option<NodeId>,
+}
+
+pub struct Operator {
+    pub timeline: Timeline,
+    pub violations: Vec<Violation>,
+    /// The nodes that clients know of.
+    pub members: Nodes,
+    waiting: VecDeque<Order>,
+    running: Vec<Running>,
+    aof: Option<disque::aof::SyncPolicy>,
+}
+
+impl Operator {
+    pub fn new(scenario: &Scenario) -> Operator {
+        let repair_time = 2 * scenario.node_timeout_ms * MS + 10 * SECOND;
+        Operator {
+            timeline: Timeline {
+                entries: Vec::new(),
+                staying: vec![(0, scenario.nodes as u32)],
+                repair_time,
+            },
+            violations: Vec::new(),
+            members: (1 << scenario.nodes) - 1,
+            waiting: VecDeque::new(),
+            running: Vec::new(),
+            aof: scenario.aof,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.running.is_empty()
+    }
+
+    /// Whether the node is about to join, or has been told to and knows no member yet.
+    pub fn is_joining(&self, cluster: &Cluster, node: usize) -> bool {
+        let joins = |order: &Order| order.kind == Kind::Join && order.node == node;
+        let is_alone = || cluster.engine(node).is_some_and(|engine| engine.cluster_info().size == 1);
+        self.waiting.iter().any(joins)
+            || (self.running.iter().any(|running| joins(&running.order)) && is_alone())
+    }
+
+    pub fn order(&mut self, cluster: &mut Cluster, order: Order) {
+        if order.kind.is_exclusive() {
+            self.waiting.push_back(order);
+        } else {
+            self.begin(cluster, order);
+        }
+        self.poll(cluster);
+    }
+
+    pub fn poll(&mut self, cluster: &mut Cluster) {
+        for mut running in std::mem::take(&mut self.running) {
+            if self.advance(cluster, &mut running) {
+                self.timeline.entries[running.entry].until = cluster.now();
+                self.count_staying(cluster.now(), running.order.kind.is_exclusive(), 0);
+            } else {
+                self.running.push(running);
+            }
+        }
+        while let Some(order) = self.waiting.front().copied().filter(|order| self.may_begin(cluster, order)) {
+            self.waiting.pop_front();
+            self.begin(cluster, order);
+        }
+        cluster.observe();
+    }
+
+    fn count_staying(&mut self, now: u64, has_changed: bool, leaving: u32) {
+        if has_changed {
+            self.timeline.staying.push((now, self.members.count_ones() - leaving));
+        }
+    }
+
+    fn may_begin(&self, cluster: &Cluster, order: &Order) -> bool {
+        let (now, entries) = (cluster.now(), &self.timeline.entries);
+        let is_free = entries.iter().all(|entry| !entry.kind.is_exclusive() || entry.recovered() < now);
+        let is_repaired = || {
+            let mut losses = entries.iter().filter(|entry| entry.loses_data || entry.kind.drains());
+            losses.all(|entry| self.timeline.quiet_for(self.timeline.repair_time, entry.from) < now)
+        };
+        // The operator does not start on a node that does not answer.
+        let can_start = !order.kind.is_routine() || nodes_in(self.members).all(|node| cluster.responds(node));
+        is_free && can_start && (!order.kind.loses_data(self.aof) || is_repaired())
+    }
+
+    fn begin(&mut self, cluster: &mut Cluster, mut order: Order) {
+        let Order { kind, node, .. } = order;
+        let removes = matches!(kind, Kind::Remove | Kind::NodeLoss);
+        let is_member = self.members & (1 << node) != 0;
+        if is_member == (kind == Kind::Join)
+            || (removes && self.members.count_ones() <= 3)
+            || !kind.applies_to(self.aof)
+        {
+            return;
+        }
+        order.others =
+            if kind == Kind::Blackout { self.members } else { order.others & self.members } & !(1 << node);
+        let (now, nodes, loses_data) = (cluster.now(), order.others | 1 << node, kind.loses_data(self.aof));
+        self.timeline.entries.push(Disruption { kind, node, nodes, from: now, until: u64::MAX, loses_data });
+        let id = cluster.world.id_of(node);
+        let mut stage = Stage::Until(now + order.lasts);
+        match kind {
+            Kind::Restart => cluster.shut_down(node),
+            Kind::Drain | Kind::Leave | Kind::Remove => {
+                cluster.world.ask(node, &[b"CLUSTER", b"LEAVING", b"yes"]);
+                self.count_staying(now, true, 1);
+                stage = if kind == Kind::Leave { stage } else { Stage::Draining(now) };
+            }
+            Kind::Join => {
+                cluster.world.start_node(node);
+                cluster.world.meet(self.members.trailing_zeros() as usize, node);
+                self.members |= 1 << node;
+                stage = Stage::Joining;
+            }
+            Kind::Rewrite => {
+                cluster.world.nodes[node].log.iter_mut().for_each(|log| log.ask_rewrite());
+                cluster.world.submit(node);
+            }
+            Kind::MemoryHigh => nodes_in(nodes).for_each(|node| use_memory(cluster, node, 80)),
+            Kind::MemoryFull => use_memory(cluster, node, 97),
+            _ => faults_of(&order).iter().for_each(|fault| cluster.world.apply(0, fault)),
+        }
+        if kind == Kind::NodeLoss {
+            self.retire(cluster, node);
+        }
+        if loses_data
+            && !matches!(kind, Kind::CrashMidStep)
+            && (kind != Kind::PowerLoss || self.aof.is_none())
+        {
+            cluster.census.clear(node, now);
+        }
+        // A rewrite must not be noticeable, so the model is not told of it.
+        if kind == Kind::Rewrite {
+            self.timeline.entries.pop();
+        } else {
+            self.running.push(Running { order, entry: self.timeline.entries.len() - 1, stage, id });
+        }
+    }
+
+    /// True when it is over.
+    fn advance(&mut self, cluster: &mut Cluster, running: &mut Running) -> bool {
+        let (now, Order { kind, node, .. }) = (cluster.now(), running.order);
+        match running.stage {
+            Stage::Until(end) if now >= end && self.end(cluster, running) => running.stage = Stage::Starting,
+            Stage::Until(_) => {}
+            Stage::Draining(_) if cluster.engine(node).is_some_and(|engine| engine.job_count() > 0) => {
+                running.stage = Stage::Draining(now);
+                if self.is_overdue(now, running, "drain-does-not-finish") {
+                    running.order.kind = Kind::Leave;
+                    running.stage = Stage::Until(now);
+                }
+            }
+            Stage::Draining(since) if now >= since + EMPTY_FOR && self.all_respond(cluster) => {
+                cluster.shut_down(node);
+                if kind == Kind::Remove {
+                    self.retire(cluster, node);
+                }
+                running.stage =
+                    Stage::Until(if kind == Kind::Remove { now } else { now + running.order.lasts });
+            }
+            Stage::Draining(_) => {}
+            Stage::Joining => {
+                let others = u64::from(self.members.count_ones()) - 1;
+                let sees_all = |node| {
+                    cluster.engine(node).is_some_and(|engine| engine.cluster_info().reachable_nodes == others)
+                };
+                return nodes_in(self.members).all(sees_all)
+                    || self.is_overdue(now, running, "join-does-not-finish");
+            }
+            Stage::Starting => {
+                let nodes = (running.order.others | 1 << node) & self.members;
+                if kind.is_exclusive() && !nodes_in(nodes).all(|node| cluster.responds(node)) {
+                    return false;
+                }
+                if matches!(kind, Kind::Drain | Kind::Leave) {
+                    cluster.world.ask(node, &[b"CLUSTER", b"LEAVING", b"no"]);
+                }
+                return true;
+            }
+        }
+        false
+    }
+
+    /// False if the operator has to wait for nodes that do not answer.
+    fn end(&mut self, cluster: &mut Cluster, running: &Running) -> bool {
+        let Order { kind, node, others, .. } = running.order;
+        match kind {
+            Kind::Restart | Kind::Drain => cluster.world.start_node(node),
+            Kind::Remove | Kind::NodeLoss if !self.all_respond(cluster) => return false,
+            Kind::Remove | Kind::NodeLoss => {
+                for (member, id) in nodes_in(self.members).filter_map(|member| Some((member, running.id?))) {
+                    cluster.world.ask(member, &[b"CLUSTER", b"FORGET", &id.text()]);
+                }
+            }
+            Kind::MemoryHigh | Kind::MemoryFull => {
+                nodes_in(others | 1 << node).for_each(|node| use_memory(cluster, node, 0));
+            }
+            _ => faults_of(&running.order).iter().for_each(|fault| cluster.world.end_fault(fault)),
+        }
+        true
+    }
+
+    fn all_respond(&self, cluster: &Cluster) -> bool {
+        nodes_in(self.members).all(|node| cluster.responds(node))
+    }
+
+    fn retire(&mut self, cluster: &mut Cluster, node: usize) {
+        self.members &= !(1 << node);
+        self.count_staying(cluster.now(), true, 0);
+        cluster.world.nodes[node].exists = false;
+        cluster.census.clear(node, cluster.world.now);
+    }
+
+    fn is_overdue(&mut self, now: u64, running: &Running, kind: &'static str) -> bool {
+        let is_overdue = now > self.timeline.entries[running.entry].from + OPERATION_LIMIT;
+        if is_overdue {
+            let text = format!("n{} is not done after {} s", running.order.node, OPERATION_LIMIT / SECOND);
+            self.violations.push(Violation { kind, at: now, body: None, text });
+        }
+        is_overdue
+    }
+}
+
+/// Has the node's connections take so many percent of `maxmemory`.
+fn use_memory(cluster: &mut Cluster, node: usize, percent: u64) {
+    cluster.world.step(node, Input::Control(Control::ShellMemory(MAXMEMORY / 100 * percent)));
+    cluster.world.set_maxmemory(node, MAXMEMORY);
+}
+
+/// The same in the terms of the simulated network and machines.
+fn faults_of(order: &Order) -> Vec<Fault> {
+    let Order { kind, node, others, lasts } = *order;
+    let fault = |kind, a, b, amount| Fault { at: 0, lasts, kind, a, b, amount };
+    let one = |kind| vec![fault(kind, node, node, lasts / MS)];
+    let links = |kind, amount| nodes_in(others).map(|other| fault(kind, node, other, amount)).collect();
+    match kind {
+        Kind::Crash => one(WorldFault::Crash),
+        Kind::CrashMidStep => one(WorldFault::CrashMidStep),
+        Kind::PowerLoss | Kind::NodeLoss => one(WorldFault::PowerLoss),
+        Kind::Blackout => {
+            nodes_in(others | 1 << node).map(|node| fault(WorldFault::PowerLoss, node, node, 0)).collect()
+        }
+        Kind::DiskLoss => one(WorldFault::DiskLost),
+        Kind::Partition => vec![fault(WorldFault::Halves, node, node, u64::from(others | 1 << node))],
+        Kind::OneWay => links(WorldFault::OneWayCut, 0),
+        Kind::LinkReset => links(WorldFault::LinkReset, 1),
+        Kind::Latency => links(WorldFault::Delay, 700 * MS),
+        Kind::Stall => one(WorldFault::Pause),
+        Kind::DiskFull => one(WorldFault::DiskFull),
+        _ => Vec::new(),
+    }
+}
