@@ -6,7 +6,7 @@
 use super::category::members;
 use super::command_set::{CommandSet, Form};
 use super::user::User;
-use super::users::Users;
+use super::users::{Users, plain_text};
 use crate::command::{COMMANDS, CommandSpec, Flags};
 use crate::engine::UserRules;
 
@@ -15,7 +15,8 @@ use crate::engine::UserRules;
 /// just loses the commands that the categories no longer have.
 pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &Users, edits: &mut UserRules) {
     let mut earlier = Users::default();
-    if earlier.load(&with_earlier_categories(text)).is_err() {
+    let Ok(text) = plain_text(text) else { return };
+    if earlier.load(&with_earlier_categories(&text)).is_err() {
         return;
     }
     edits.retain(|name, rules| {

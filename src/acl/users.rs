@@ -7,6 +7,7 @@ use super::rules::one_word;
 use super::user::{User, hash};
 use crate::engine::UserRules;
 use crate::types::UnixMillis;
+use crate::types::text::{self, TextError};
 
 /// How many denials are remembered.
 const LOG_LEN: usize = 128;
@@ -85,12 +86,19 @@ impl Users {
 
     /// Makes or changes a user. If one rule is wrong nothing changes.
     pub fn set<'a>(&mut self, name: &[u8], rules: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
-        if name.is_empty() || one_word(name).is_err() {
+        let is_new = !self.users.contains_key(name);
+        if name.is_empty() || one_word(name).is_err() || (is_new && has_unusual_space(name)) {
             return Err("Usernames can't contain spaces or null characters".to_owned());
         }
         let mut user = self.users.get(name).map_or_else(|| User::new(name), |user| User::clone(user));
         for (number, rule) in (1..).zip(rules) {
-            user.apply(rule).map_err(|why| format!("Error in ACL SETUSER modifier {number}: {why}"))?;
+            let outcome = match rule {
+                [b'~' | b'%', ..] if has_unusual_space(rule) => {
+                    Err("the pattern has a non-breaking or invisible space".to_owned())
+                }
+                _ => user.apply(rule),
+            };
+            outcome.map_err(|why| format!("Error in ACL SETUSER modifier {number}: {why}"))?;
         }
         self.users.insert(name.to_vec(), Arc::new(user));
         Ok(())
@@ -129,23 +137,40 @@ impl Users {
 
     /// Takes the users of a file instead of those that there are. If one line is wrong nothing changes.
     pub fn load(&mut self, text: &[u8]) -> Result<(), String> {
-        let mut loaded = Users::default();
-        for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
+        self.load_with_warnings(text).map(drop)
+    }
+
+    /// The same, and returns what the operator should know about the file.
+    pub(crate) fn load_with_warnings(&mut self, file: &[u8]) -> Result<Vec<String>, String> {
+        let file = plain_text(file).map_err(|error| error.to_string())?;
+        let (mut loaded, mut defined_at, mut warnings) = (Users::default(), BTreeMap::new(), Vec::new());
+        for (number, line) in (1..).zip(text::lines(&file)) {
             let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
             let outcome = match (words.next(), words.next()) {
                 (None, _) => continue,
                 (Some([b'#', ..]), _) => continue,
-                (Some(b"user"), Some(name)) => {
+                (Some(first), Some(name)) if first.eq_ignore_ascii_case(b"user") => {
+                    let shown = String::from_utf8_lossy(name);
+                    if let Some(earlier) = defined_at.insert(name, number) {
+                        warnings.push(format!(
+                            "user {shown} is defined twice; line {number} replaces line {earlier}"
+                        ));
+                    }
+                    if name != DEFAULT
+                        && shown.trim_matches(|c: char| !c.is_alphabetic()).eq_ignore_ascii_case("default")
+                    {
+                        warnings.push(format!("line {number}: {shown} is another user than default"));
+                    }
                     // Each line tells all about its user.
                     loaded.users.insert(name.to_vec(), Arc::new(User::new(name)));
                     loaded.set(name, words)
                 }
                 _ => Err("a line must begin with: user NAME".to_owned()),
             };
-            outcome.map_err(|why| format!("line {}: {why}", number + 1))?;
+            outcome.map_err(|why| format!("line {number}: {why}"))?;
         }
         self.users = loaded.users;
-        Ok(())
+        Ok(warnings)
     }
 
     /// The rules of all users, as nodes store them and tell them each other. The default user has none until it is changed.
@@ -190,6 +215,16 @@ impl Users {
     pub fn forget_denials(&mut self) {
         self.log.clear();
     }
+}
+
+/// An ACL file in UTF-8, with plain spaces and LF.
+pub(super) fn plain_text(file: &[u8]) -> Result<Vec<u8>, TextError> {
+    Ok(text::with_plain_spaces(&text::normalize(file)?).into_owned())
+}
+
+/// Whether a word would be read differently from a file.
+fn has_unusual_space(word: &[u8]) -> bool {
+    std::str::from_utf8(word).is_ok_and(|word| word.contains(text::is_unusual_space))
 }
 
 /// Takes the same time whatever differs.

@@ -205,7 +205,8 @@ impl NodesConf {
     /// Reads the text of `nodes.conf`; blank lines are skipped, and so is what stands in `vars` lines and is not
     /// understood, as RC1 skips it.
     pub fn parse(text: &[u8]) -> Result<NodesConf, NodesConfError> {
-        let text = std::str::from_utf8(text).map_err(|_| NodesConfError::NotText)?;
+        let text = crate::types::text::normalize(text).map_err(|_| NodesConfError::NotText)?;
+        let text = std::str::from_utf8(&text).map_err(|_| NodesConfError::NotText)?;
         let mut conf = NodesConf::default();
         let mut bus_ports: Vec<(NodeId, u16)> = Vec::new();
         for (index, line) in text.lines().enumerate() {

@@ -2,10 +2,11 @@
 //!
 //! Nothing is ever sent twice here. A script knows better than we do whether it may.
 
-use std::io::{self, BufRead};
+use std::io::{self, Read};
 use std::time::Duration;
 
 use super::Exit;
+use super::input::Input;
 use super::output::{Printer, is, streams};
 use super::prompt::{self, Docs};
 use crate::client::connection::Lost;
@@ -59,14 +60,14 @@ pub(super) fn once(
 }
 
 /// Sends each line as a command. A failed line is named on standard error and the rest goes on.
-pub(super) fn lines(session: &mut Session, printer: &Printer, input: &mut impl BufRead) -> io::Result<Exit> {
+pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) -> io::Result<Exit> {
     let (mut exit, mut docs) = (Exit::Success, None);
-    let mut line = Vec::new();
+    let (mut input, mut lines) = (Input::new(input), Vec::new().into_iter());
     for number in 1_u64.. {
-        line.clear();
-        if input.read_until(b'\n', &mut line)? == 0 {
-            break;
+        if lines.len() == 0 {
+            lines = input.lines()?.into_iter();
         }
+        let Some(line) = lines.next() else { break };
         let command = match split_quoted(&line) {
             Ok(words) if words.is_empty() => continue,
             Ok(words) => words,

@@ -14,6 +14,7 @@ mod batch;
 mod cluster;
 mod columns;
 mod format;
+mod input;
 mod interrupt;
 mod live;
 mod options;
@@ -102,7 +103,7 @@ fn start(options: Options) -> io::Result<Exit> {
         });
     }
     if options.command.is_empty() {
-        return batch::lines(&mut session, &printer, &mut io::stdin().lock());
+        return batch::lines(&mut session, &printer, io::stdin().lock());
     }
     let repeat = options.repeat();
     let mut command: Vec<_> = options.command.into_iter().map(OsString::into_vec).collect();

@@ -302,6 +302,9 @@ pub(super) fn print_help() -> io::Result<()> {
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
+    if let Ok(span) = crate::types::parse_duration_with_unit(text.as_bytes()) {
+        return Ok(Duration::from_millis(span.0));
+    }
     let number = text.parse::<f64>().map_err(|_| "not a number of seconds".to_string())?;
     Duration::try_from_secs_f64(number).map_err(|_| "not a number of seconds that can be waited".to_string())
 }

@@ -9,11 +9,11 @@ use super::error::{ConfigError, Place, Problem, Source, Warning};
 use super::kinds::Directory;
 use super::reference;
 use super::retired;
-use super::words::quote;
+use super::words::{as_typed, has_typographic_quotes, quote};
 use super::{Configuration, Setting};
-use crate::resp::split_quoted;
-use crate::types::nearest;
+use crate::resp::{command_lines, split_quoted};
 use crate::types::value::ValueError;
+use crate::types::{nearest, text};
 
 /// How deep files may include files.
 const MAX_INCLUDE_DEPTH: usize = 16;
@@ -176,7 +176,8 @@ impl<'a, 'r> Loader<'a, 'r> {
     }
 
     fn read_source(&mut self, source: &Source, included_at: Option<&Place>) -> Result<Vec<u8>, ConfigError> {
-        (self.read)(source).map_err(|error| ConfigError::Unreadable {
+        let text = (self.read)(source).and_then(|bytes| Ok(text::decode(&bytes)?));
+        text.map_err(|error| ConfigError::Unreadable {
             source: source.clone(),
             included_at: included_at.cloned(),
             reason: error.to_string(),
@@ -184,8 +185,8 @@ impl<'a, 'r> Loader<'a, 'r> {
     }
 
     fn text(&mut self, source: &Source, text: &[u8], depth: usize) -> Result<(), ConfigError> {
-        for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
-            self.line(Place { source: source.clone(), line: index + 1 }, line, depth)?;
+        for (index, line) in command_lines(text).enumerate() {
+            self.line(Place { source: source.clone(), line: index + 1 }, &as_typed(line), depth)?;
         }
         Ok(())
     }
@@ -196,6 +197,12 @@ impl<'a, 'r> Loader<'a, 'r> {
             return Ok(());
         }
         let bad_line = |place: Place, problem| ConfigError::BadLine { place, text: shown(line), problem };
+        if has_typographic_quotes(line) {
+            return Err(bad_line(
+                place,
+                Problem::WrongWords("straight quotes (\") instead of typographic ones"),
+            ));
+        }
         let Ok(words) = split_quoted(line) else {
             return Err(bad_line(place, Problem::UnbalancedQuotes));
         };

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::words::quote;
+use crate::types::text::{normalize, with_plain_spaces};
 use crate::types::value::{Value, ValueError, one};
 
 /// What only the nodes of one cluster know: one secret, or two while it is being changed. Not shown by `Debug`, lest it
@@ -25,6 +26,8 @@ impl ClusterSecret {
 
     /// What a file holds: a secret, or two, with a comma or a new line between them.
     pub fn of_file(text: &[u8]) -> Result<ClusterSecret, ValueError> {
+        let text = normalize(text).map_err(|_| ValueError::Expected("text in UTF-8 or UTF-16"))?;
+        let text = with_plain_spaces(&text);
         let words: Vec<&[u8]> = text
             .split(|byte| byte.is_ascii_whitespace() || *byte == b',')
             .filter(|w| !w.is_empty())

@@ -1,4 +1,36 @@
-//! Quoting a word of a configuration line, so that it splits back into itself.
+//! The words of a configuration line: quoting them, and undoing what word processors do to them.
+
+use crate::types::text::with_plain_spaces;
+
+/// A line with plain spaces in place of unusual ones. Quoted parts stay as they are.
+pub(super) fn as_typed(line: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(line.len());
+    for (unquoted, quoted) in parts(line) {
+        plain.extend_from_slice(&with_plain_spaces(unquoted));
+        plain.extend_from_slice(quoted);
+    }
+    plain
+}
+
+/// Whether an unquoted word begins with a typographic quote, which would become part of the value.
+pub(super) fn has_typographic_quotes(line: &[u8]) -> bool {
+    let mut words = parts(line).flat_map(|(unquoted, _)| unquoted.split(u8::is_ascii_whitespace));
+    words.any(|word| ["“", "”", "„", "‘", "’", "«"].iter().any(|quote| word.starts_with(quote.as_bytes())))
+}
+
+/// Splits a line into pairs of an unquoted part and the quoted part that follows it.
+fn parts(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let start = rest.iter().position(|byte| b"\"'".contains(byte)).unwrap_or(rest.len());
+        let mut end = start + 1;
+        while rest.get(end).is_some_and(|byte| *byte != rest[start]) {
+            let escapes = rest[end] == b'\\' && (rest[start] == b'"' || rest.get(end + 1) == Some(&b'\''));
+            end += 1 + usize::from(escapes);
+        }
+        let part = rest.split_off(..rest.len().min(end + 1)).filter(|part| !part.is_empty())?;
+        Some(part.split_at(start))
+    })
+}
 
 /// Writes `word` in double quotes, so that [`split_quoted`](crate::resp::split_quoted) reads exactly it.
 ///

@@ -10,7 +10,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::process::os_text;
 use super::server::Server;
-use crate::config::{Configuration, Setting};
+use crate::config::{Configuration, Setting, SettingSet};
+use crate::types::text::{self, TextError};
 
 /// The secrets, the variables that may hold them, and what they must be like.
 const SECRETS: [(Setting, &str, &str); 2] = [
@@ -53,12 +54,63 @@ fn set(config: &mut Configuration, parameter: Setting, value: &[u8]) -> bool {
 
 fn read_password(config: &mut Configuration) -> Result<(), String> {
     let Some(path) = config.requirepass_file.as_ref().map(|path| config.path_of(path)) else { return Ok(()) };
-    let why = match std::fs::read(&path) {
-        Ok(text) if set(config, Setting::RequirePass, text.trim_ascii_end()) => return Ok(()),
+    let why = match std::fs::read(&path).and_then(|bytes| Ok(password_in(&bytes)?)) {
+        Ok(password) if set(config, Setting::RequirePass, &password) => {
+            let is_odd = |character: char| character.is_control() || text::is_unusual_space(character);
+            if std::str::from_utf8(&password)
+                .map_or(true, |text| text.contains(is_odd) || text.starts_with(' '))
+            {
+                tracing::warn!(
+                    path = %path.display(),
+                    "the password in requirepass-file has several lines, a leading space, an invisible character or bytes \
+                     that are not UTF-8; clients must send all of it"
+                );
+            }
+            return Ok(());
+        }
         Ok(_) => format!("must hold {PASSWORD}"),
         Err(error) => os_text(&error),
     };
     Err(format!("requirepass-file {}: {why}", path.display()))
+}
+
+/// The content of a password file, without surrounding line endings and trailing spaces.
+fn password_in(file: &[u8]) -> Result<Vec<u8>, TextError> {
+    let decoded = text::decode(file)?;
+    // A CR among random bytes is no line ending.
+    if std::str::from_utf8(&decoded).is_err() {
+        return Ok(decoded.trim_ascii_end().to_vec());
+    }
+    let lines: Vec<&[u8]> = text::lines(&decoded).skip_while(|line| line.trim_ascii().is_empty()).collect();
+    Ok(lines.join(&b'\n').trim_ascii_end().to_vec())
+}
+
+/// Refuses to change a secret by CONFIG SET while a file holds it, since the next SIGHUP or start would undo the change.
+pub(super) fn check_change(config: &Configuration, changed: SettingSet) -> Result<(), String> {
+    let files = [
+        (Setting::RequirePassFile, &config.requirepass_file),
+        (Setting::ClusterSecretFile, &config.cluster_secret_file),
+    ];
+    for ((parameter, variable, _), (file_parameter, file)) in SECRETS.into_iter().zip(files) {
+        let name = parameter.name();
+        match file {
+            _ if !changed.contains(parameter) => {}
+            Some(path) => {
+                let (file, path) = (file_parameter.name(), config.path_of(path));
+                return Err(format!(
+                    "{name} is read from {file} {}; change that file and send SIGHUP",
+                    path.display()
+                ));
+            }
+            None if std::env::var_os(variable).is_some() => {
+                tracing::warn!(
+                    "{variable} replaces the new {name} at the next start; change that variable too"
+                );
+            }
+            None => {}
+        }
+    }
+    Ok(())
 }
 
 fn forbid_core_dumps() {

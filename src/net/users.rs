@@ -103,7 +103,11 @@ impl Server {
             format!("aclfile {}: {} (make an empty one to begin with)", path.display(), os_text(&error))
         })?;
         let mut users = Users::default();
-        users.load(&text).map_err(|why| format!("aclfile {}: {why}", path.display()))?;
+        let warnings =
+            users.load_with_warnings(&text).map_err(|why| format!("aclfile {}: {why}", path.display()))?;
+        for warning in warnings {
+            tracing::warn!("aclfile {}: {warning}", path.display());
+        }
         Ok((text, users.rules()))
     }
 }

@@ -8,6 +8,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use crate::types::text;
+
 /// A quote that is not closed, or a closing quote with something right behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnbalancedQuotes;
@@ -31,6 +33,19 @@ pub fn split_quoted(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
         });
     }
     Ok(split)
+}
+
+/// The lines of decoded text whose words may be quoted. A CR inside quotes belongs to its word.
+pub(crate) fn command_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split_inclusive(|byte| *byte == b'\n').flat_map(|piece| {
+        let whole = text::without_bom(text::without_line_ending(piece));
+        let is_comment = |line: &[u8]| line.trim_ascii_start().starts_with(b"#");
+        let has_quoted_cr = whole.contains(&b'\r')
+            && text::lines(piece).any(|line| !is_comment(line) && split_quoted(line).is_err())
+            && !is_comment(whole)
+            && split_quoted(whole).is_ok();
+        text::lines(piece).filter(move |_| !has_quoted_cr).chain(has_quoted_cr.then_some(whole))
+    })
 }
 
 /// One argument of a line.

@@ -16,6 +16,7 @@ mod reply;
 mod value;
 pub mod write;
 
+pub(crate) use inline::command_lines;
 pub use inline::{UnbalancedQuotes, split_quoted};
 pub use output::Output;
 pub use reader::{LARGE_FROM, LargeArg, Next, ProtocolError, RequestReader};

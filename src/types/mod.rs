@@ -6,6 +6,7 @@ mod counted;
 mod decimal;
 #[cfg(feature = "server")]
 mod derived_id;
+mod duration;
 mod ended;
 pub mod extras;
 mod figures;
@@ -18,6 +19,7 @@ mod node;
 pub(crate) mod policy;
 mod search;
 mod spelling;
+pub(crate) mod text;
 mod time;
 pub mod value;
 
@@ -26,6 +28,8 @@ pub use body::{Body, BodyArg};
 pub use counted::{counted, size_text};
 #[cfg(feature = "server")]
 pub use derived_id::{Derivation, KeyMark};
+pub use duration::parse_duration;
+pub(crate) use duration::{duration_unit, parse_duration_with_unit};
 pub use ended::{Comings, EndReason, Ended};
 pub use extras::Extras;
 pub use figures::{Holdups, QueueFigures};
@@ -36,4 +40,4 @@ pub use node::{NodeId, NodeIndex, NodeSet};
 pub use policy::{HybridClock, PolicyRow, Stamp};
 pub use search::{FoundJob, JobSearch, Piece, Place};
 pub(crate) use spelling::nearest;
-pub use time::{Ctime, DurationError, Millis, Span32, UnixMillis, parse_duration, parse_instant};
+pub use time::{Ctime, DurationError, Millis, Span32, UnixMillis, parse_instant};

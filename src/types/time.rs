@@ -160,76 +160,62 @@ impl fmt::Display for DurationError {
     }
 }
 
-/// Reads a duration: a bare integer is seconds, as in RC1; with a unit it is `250ms`, `10s`, `5m`, `2h` or `7d`.
+/// Reads a point in time: a Unix time, or a date with its offset from UTC, `2027-03-01T09:00:00+02:00`. Seconds may be left out
+/// or have a fraction. The offset is `+02:00`, `+0200`, `+02`, `Z` or `UTC`. Times before 1970 are 1970.
 ///
-/// A leading `+` and the empty string (zero) are accepted, because RC1 accepts them.
-/// Units may have any case.
-pub fn parse_duration(text: &[u8]) -> Result<Millis, DurationError> {
-    let digits_end = text.iter().position(|b| b.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits_end);
-    let factor = match unit.to_ascii_lowercase().as_slice() {
-        b"" | b"s" => 1000,
-        b"ms" => 1,
-        b"m" => 60_000,
-        b"h" => 3_600_000,
-        b"d" => 86_400_000,
-        _ => return Err(DurationError::NotADuration),
-    };
-    if number.is_empty() && !unit.is_empty() {
-        return Err(DurationError::NotADuration);
-    }
-    let (negative, digits) = match number {
-        [b'-', rest @ ..] => (true, rest),
-        [b'+', rest @ ..] => (false, rest),
-        rest => (false, rest),
-    };
-    if (digits.is_empty() && !number.is_empty()) || !digits.iter().all(u8::is_ascii_digit) {
-        return Err(DurationError::NotADuration);
-    }
-    let mut value: u64 = 0;
-    for digit in digits {
-        value = value
-            .checked_mul(10)
-            .and_then(|v| v.checked_add(u64::from(digit - b'0')))
-            .ok_or(DurationError::TooLong)?;
-    }
-    if negative && value > 0 {
-        return Err(DurationError::Negative);
-    }
-    let millis =
-        value.checked_mul(factor).filter(|ms| *ms <= i64::MAX as u64).ok_or(DurationError::TooLong)?;
-    Ok(Millis(millis))
-}
-
-/// Reads a point in time: milliseconds since 1970, or a date with its offset from UTC, `2027-03-01T09:00:00+02:00`. Seconds may
-/// be left out or have a fraction; `Z` is no offset. Times before 1970 are 1970.
+/// A Unix time is in milliseconds, unless it has the magnitude of a present-day time in another unit: 10 or 11 digits are
+/// seconds, and may have a fraction; 16 are microseconds; 19 are nanoseconds.
 pub fn parse_instant(text: &[u8]) -> Option<UnixMillis> {
     let text = std::str::from_utf8(text).ok()?;
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return text.parse().ok().map(UnixMillis);
+    if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        return unix_time(text).map(UnixMillis);
     }
     let (date, rest) = text.split_at_checked(10)?;
     let rest = rest.strip_prefix(['T', 't', ' '])?;
-    let (clock, offset) = rest.split_at(rest.find(['Z', 'z', '+', '-'])?);
+    let (clock, offset) = rest.split_at(rest.find(['Z', 'z', 'U', '+', '-'])?);
+    let clock = clock.strip_suffix(' ').unwrap_or(clock);
     let days = match date.split('-').collect::<Vec<_>>()[..] {
         [year, month, day] => days_of(digits(year, 4)?, digits(month, 2)?, digits(day, 2)?)?,
         _ => return None,
     };
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    if fraction.is_empty() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let millis =
-        fraction.bytes().chain([b'0'; 3]).take(3).fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0'));
-    let seconds = seconds_of(clock)?;
-    let offset = match offset {
-        "Z" | "z" => 0,
-        // The date is that of the place: east of Greenwich it is later.
-        _ if offset.len() == 6 => seconds_of(&offset[1..])? * if offset.starts_with('-') { -1 } else { 1 },
-        _ => return None,
-    };
-    let at = (days * 86_400 + seconds - offset) * 1000 + millis;
+    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
+    // A date east of Greenwich is ahead of UTC.
+    let seconds = days * 86_400 + seconds_of(clock)? - offset_seconds(offset)?;
+    let at = seconds * 1000 + i64::from(fraction_millis(fraction)?);
     Some(UnixMillis(u64::try_from(at).unwrap_or(0)))
+}
+
+/// The milliseconds of a Unix time in any unit.
+fn unix_time(text: &str) -> Option<u64> {
+    let (whole, fraction) =
+        text.split_once('.').map_or((text, None), |(whole, fraction)| (whole, Some(fraction)));
+    let number: u64 = whole.parse().ok()?;
+    match (number.checked_ilog10().map_or(1, |log| log + 1), fraction) {
+        (10 | 11, _) => Some(number * 1000 + u64::from(fraction_millis(fraction.unwrap_or("0"))?)),
+        (_, Some(_)) => None,
+        (16, None) => Some(number / 1000),
+        (19, None) => Some(number / 1_000_000),
+        (_, None) => Some(number),
+    }
+}
+
+/// The whole milliseconds in the decimal places of a second.
+fn fraction_millis(places: &str) -> Option<u32> {
+    let is_number = !places.is_empty() && places.bytes().all(|byte| byte.is_ascii_digit());
+    let first = places.bytes().chain([b'0'; 3]).take(3);
+    is_number.then(|| first.fold(0, |ms, digit| ms * 10 + u32::from(digit - b'0')))
+}
+
+fn offset_seconds(offset: &str) -> Option<i64> {
+    if matches!(offset, "Z" | "z" | "UTC") {
+        return Some(0);
+    }
+    let size = offset.strip_prefix(['+', '-'])?;
+    let (hours, minutes) = size.split_at_checked(2)?;
+    let minutes = if minutes.is_empty() { "00" } else { minutes.strip_prefix(':').unwrap_or(minutes) };
+    let (hours, minutes) = (digits(hours, 2)?, digits(minutes, 2)?);
+    let sign = if offset.starts_with('-') { -1 } else { 1 };
+    (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60))
 }
 
 /// A number of so many digits.
@@ -264,6 +250,7 @@ fn days_of(year: i64, month: i64, day: i64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::parse_duration;
 
     #[test]
     fn bare_numbers_are_seconds_and_units_are_honoured() {
@@ -288,11 +275,10 @@ mod tests {
         for (text, why) in [
             ("soon", DurationError::NotADuration),
             ("1.5", DurationError::NotADuration),
-            ("1 s", DurationError::NotADuration),
             ("s", DurationError::NotADuration),
             ("-", DurationError::NotADuration),
             ("-s", DurationError::NotADuration),
-            ("10w", DurationError::NotADuration),
+            ("10y", DurationError::NotADuration),
             ("1s2", DurationError::NotADuration),
             ("-1", DurationError::Negative),
             ("-1ms", DurationError::Negative),
@@ -314,6 +300,13 @@ mod tests {
             ("2027-03-01t07:00z", 1_803_884_400_000),
             ("2027-03-01 02:30:00.25-04:30", 1_803_884_400_250),
             ("2028-02-29T23:59:59.9999Z", 1_835_481_599_999),
+            ("2027-03-01T09:00:00+0200", 1_803_884_400_000),
+            ("2027-03-01 09:00:00,5 +02", 1_803_884_400_500),
+            ("2027-03-01 07:00:00 UTC", 1_803_884_400_000),
+            ("1798200000", 1_798_200_000_000),
+            ("1798200000.25", 1_798_200_000_250),
+            ("1798200000250000", 1_798_200_000_250),
+            ("1798200000250000000", 1_798_200_000_250),
             ("1969-12-31T00:00Z", 0),
         ] {
             assert_eq!(parse_instant(text.as_bytes()), Some(UnixMillis(ms)), "{text}");
@@ -330,6 +323,10 @@ mod tests {
             "2027-03-01T09:60Z",
             "2027-03-01T9:00Z",
             "2027-03-01T09:00+2",
+            "2027-03-01T09:00+020",
+            "2027-03-01T09:00+02:",
+            "1798200000.",
+            "1.5",
             "2027-03-01T09:00:00.Z",
             "99999999999999999999",
             "2027-3-1T09:00Z",

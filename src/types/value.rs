@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use super::{Millis, Span32, parse_duration};
+use super::{Millis, Span32, parse_duration, parse_duration_with_unit};
 
 /// Why a value was not taken. Reads as the end of a sentence that begins with the parameter's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,12 +130,14 @@ macro_rules! integers {
 
 integers!(u16, u32);
 
+/// Makes a value of a span that counts units of so many milliseconds. A bare number is in that unit.
 macro_rules! spans {
-    ($($type:ident),+) => { $(
+    ($($type:ident = $unit:literal),+) => { $(
         impl Value for $type {
             fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
                 let [word] = words else { return Err(ValueError::NotANumber) };
-                digits(word).map($type)
+                let with_unit = parse_duration_with_unit(word).ok().filter(|span| span.0.is_multiple_of($unit));
+                with_unit.map_or_else(|| digits(word), |span| Ok(span.0 / $unit)).map($type)
             }
 
             fn show(&self) -> Vec<u8> {
@@ -162,7 +164,7 @@ impl Seconds {
     }
 }
 
-spans!(Seconds, Millis);
+spans!(Seconds = 1000, Millis = 1);
 
 impl Value for bool {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
@@ -328,6 +330,14 @@ mod tests {
     }
 
     #[test]
+    fn spans_of_parameters_take_units() {
+        assert_eq!(Seconds::parse(&[b"1m30s"]), Ok(Seconds(90)));
+        assert_eq!(Millis::parse(&[b"1.5s"]), Ok(Millis(1500)));
+        assert_eq!(Millis::parse(&[b"15"]), Ok(Millis(15)));
+        assert_eq!(Seconds::parse(&[b"1500ms"]), Err(ValueError::NotANumber));
+    }
+
+    #[test]
     fn limits_hold_on_both_sides_and_are_named() {
         for (number, fits) in [(0, false), (1, true), (5, true), (6, false)] {
             assert_eq!(check_range(&Seconds(number), &(1..=5)).is_ok(), fits, "{number}");
@@ -352,7 +362,7 @@ mod tests {
             assert_eq!(span.show(), text.as_bytes());
             assert_eq!(Span32::parse(&[text.as_bytes()]), Ok(span));
         }
-        for text in ["", "soon", "-1", "2147483648", "1 s"] {
+        for text in ["", "soon", "-1", "2147483648", "1h30"] {
             assert!(Span32::parse(&[text.as_bytes()]).is_err(), "{text}");
         }
         assert_eq!(Option::<Span32>::parse(&[b"Default"]), Ok(None));

@@ -1,20 +1,19 @@
-//! `--pipe`: mass insertion. Commands from standard input, as lines or in the protocol, go to the server as they are;
+//! `--pipe`: mass insertion. Commands from standard input, as lines or in the protocol, go to the server without waiting;
 //! replies are counted.
 
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::cli::Exit;
 use crate::cli::cluster::Fault;
+use crate::cli::input::Input;
 use crate::client::connection::{Lost, Writer};
 use crate::client::session::{Session, Target};
 use crate::resp::{Reply, encode_request};
 use crate::types::counted;
 
-/// How much is read from standard input at a time.
-const PIECE: usize = 64 * 1024;
 /// How many error replies are shown; all are counted.
 const ERRORS_SHOWN: u64 = 10;
 /// Between two reports of progress.
@@ -84,23 +83,24 @@ pub(super) fn run(target: Target, patience: Option<Duration>) -> Result<Exit, Fa
 
 /// Sends standard input as it comes, and the mark behind it. A connection that breaks is noticed where replies are read.
 fn send_all(mut writer: Writer, sent: &Sent, last: &[u8]) -> io::Result<()> {
-    let mut piece = vec![0; PIECE];
+    let mut input = Input::new(io::stdin().lock());
     let mut ends_line = true;
-    loop {
-        let n = io::stdin().lock().read(&mut piece)?;
-        if n == 0 {
-            break;
-        }
-        if writer.send(&piece[..n]).is_err() {
+    // The mark also follows input that cannot be read, so that the wait for replies ends.
+    let outcome = loop {
+        let piece = match input.requests() {
+            Ok(piece) if !piece.is_empty() => piece,
+            end => break end.map(drop),
+        };
+        if writer.send(&piece).is_err() {
             return Ok(());
         }
-        ends_line = piece[n - 1] == b'\n';
-        sent.bytes.fetch_add(n as u64, Ordering::SeqCst);
-    }
+        ends_line = piece.ends_with(b"\n");
+        sent.bytes.fetch_add(piece.len() as u64, Ordering::SeqCst);
+    };
     let end: &[u8] = if ends_line { b"" } else { b"\n" };
     let _ = writer.send(&[end, last].concat());
     sent.is_done.store(true, Ordering::SeqCst);
-    Ok(())
+    outcome
 }
 
 impl Counts {

@@ -9,6 +9,7 @@ use crate::net::aof::Purpose;
 use crate::net::durable;
 use crate::net::guard::client_budget;
 use crate::net::process::{self, os_text};
+use crate::net::secrets;
 use crate::net::server::Server;
 use crate::resp::Value;
 use crate::types::Args;
@@ -66,6 +67,7 @@ impl Server {
         for [name, value] in pairs {
             parameters.insert(changed.set(name, value)?);
         }
+        secrets::check_change(&changed, parameters).map_err(|reason| SetError::SecretFile { reason })?;
         let concerned = |those: &[Setting]| those.iter().any(|one| parameters.contains(*one));
         if concerned(&TLS) {
             self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
@@ -148,6 +150,8 @@ impl Server {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             read => read?,
         };
+        // A file that cannot be decoded is not rewritten.
+        crate::types::text::decode(&old)?;
         let new = self.config.rewrite(&old, self.operator.changed);
         if new == old { Ok(()) } else { durable::update(path, &new) }
     }
