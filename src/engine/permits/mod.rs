@@ -41,7 +41,7 @@ pub struct Rate {
 impl Rate {
     /// No limit.
     pub const NONE: Rate = Rate { jobs: 0, per: 1 };
-    const UNITS: [(&str, u32); 3] = [("s", 1), ("m", 60), ("h", 3600)];
+    const UNITS: [(&str, u32); 4] = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
 
     /// How long so many jobs take at this rate; no time without a limit.
     pub(super) fn nanos_for(self, jobs: u64) -> u64 {
@@ -56,11 +56,12 @@ impl Rate {
 
 impl Value for Rate {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        const EXPECTED: &str = "a number of jobs per s, m or h, as in 100/s, or 0 for no limit";
+        const EXPECTED: &str = "a number of jobs per s, m, h or d, as in 100/s, or 0 for no limit";
         let word = one(words, EXPECTED)?;
         let slash = word.iter().position(|byte| *byte == b'/');
         let (number, unit) = slash.map_or((word, &b"s"[..]), |at| (&word[..at], &word[at + 1..]));
-        let unit = Rate::UNITS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(unit));
+        let period = crate::types::duration_unit(unit);
+        let unit = Rate::UNITS.iter().find(|(_, per)| period == Some(Millis::from_secs(u64::from(*per))));
         match (u32::parse(&[number]), unit) {
             (Ok(0), _) => Ok(Rate::NONE),
             (Ok(jobs), Some((_, per))) if slash.is_some() => Ok(Rate { jobs, per: *per }),
@@ -329,7 +330,7 @@ mod tests {
             assert_eq!(rate.show(), stored.as_bytes());
             assert_eq!(Rate::parse(&[stored.as_bytes()]), Ok(rate));
         }
-        for word in ["", "100", "/s", "100/d", "-1/s", "1.5/s"] {
+        for word in ["", "100", "/s", "100/y", "-1/s", "1.5/s"] {
             assert!(Rate::parse(&[word.as_bytes()]).is_err(), "{word}");
         }
     }
