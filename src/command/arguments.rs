@@ -4,7 +4,9 @@
 //! unlike there.
 
 use super::CommandError;
-use crate::types::{ArgList, Args, DurationError, Filter, JobId, Millis, Span32, parse_duration};
+use crate::types::{
+    ArgList, Args, DurationError, Filter, JobId, Millis, Span32, parse_duration, parse_duration_with_unit,
+};
 
 /// Longest timeout that is told from "for ever": 68 years, as long as the longest time to live.
 const TIMEOUT_MAX: i64 = Span32::MAX.0 as i64;
@@ -20,13 +22,21 @@ fn signed(text: &[u8]) -> Option<i64> {
     if negative { 0i64.checked_sub_unsigned(value) } else { i64::try_from(value).ok() }
 }
 
-/// Reads a timeout in milliseconds. Zero is "no timeout"; so is what no one lives to see.
+/// Reads a timeout: milliseconds, or a duration with a unit. Zero is "no timeout"; so is what no one lives to see.
 pub fn timeout(text: &[u8]) -> Result<Millis, CommandError> {
     // Most producers say so.
     if text == b"0" {
         return Ok(Millis(0));
     }
-    match signed(text).ok_or(CommandError::TimeoutNotAnInteger)? {
+    let millis = match signed(text) {
+        Some(millis) => millis,
+        None => match parse_duration_with_unit(text) {
+            Ok(span) => span.0.cast_signed(),
+            Err(DurationError::Negative) => return Err(CommandError::TimeoutNegative),
+            Err(_) => return Err(CommandError::TimeoutNotAnInteger),
+        },
+    };
+    match millis {
         ..0 => Err(CommandError::TimeoutNegative),
         ms @ 0..=TIMEOUT_MAX => Ok(Millis(ms.unsigned_abs())),
         _ => Ok(Millis(0)),
@@ -44,6 +54,21 @@ pub(super) fn duration(text: &[u8], error: CommandError) -> Result<Millis, Comma
         }
         Err(DurationError::Negative | DurationError::NotADuration) => Err(error),
     }
+}
+
+/// Refuses a name that looks like a pattern of another message broker. It would match only a queue with exactly that name.
+pub(super) fn name_or_prefix(name: &[u8]) -> Result<(), CommandError> {
+    const WILDCARD: CommandError = CommandError::with_text(
+        "ERR the only wildcard is one * at the end of a name, as in ev.*; to select jobs further, use attributes and WHERE",
+    );
+    let mut segments = name.split(|byte| b".:/".contains(byte)).rev();
+    let last = segments.next().unwrap_or_default();
+    let is_wildcard = |segment: &[u8]| matches!(segment, b"#" | b">" | b"**");
+    let has_wildcard = (is_wildcard(last) && last != name) || name.starts_with(b"*") && name.len() > 1;
+    if has_wildcard || segments.any(|segment| is_wildcard(segment) || segment.ends_with(b"*")) {
+        return Err(WILDCARD);
+    }
+    Ok(())
 }
 
 /// Reads a filter over attributes.
@@ -138,7 +163,9 @@ mod tests {
             ("9223372036854775807", Ok(Millis(0))),
             ("9223372036854775808", Err(CommandError::TimeoutNotAnInteger)),
             ("-1", Err(CommandError::TimeoutNegative)),
-            ("5s", Err(CommandError::TimeoutNotAnInteger)),
+            ("5s", Ok(Millis(5000))),
+            ("-5s", Err(CommandError::TimeoutNegative)),
+            ("1.5", Err(CommandError::TimeoutNotAnInteger)),
         ] {
             assert_eq!(timeout(text.as_bytes()), result, "{text}");
         }

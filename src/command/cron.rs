@@ -1,10 +1,11 @@
 //! CRON: jobs that are added at certain times.
 
 use super::CommandError;
-use super::job::parse_job_options;
+use super::job::{job_option_arity, parse_job_options};
+use super::options::Follows;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{CronRequest, Missed, Request, Schedule};
-use crate::types::{Args, BodyArg};
+use crate::types::{Args, BodyArg, Span};
 
 /// Most bytes of the name of a schedule.
 const MAX_NAME: usize = 255;
@@ -48,7 +49,7 @@ pub(super) const CRON: CommandSpec = CommandSpec {
 };
 
 const WHEN: ArgDoc =
-    ArgDoc::required("schedule", ArgType::Text, "a cron expression, such as \"0 9 * * mon-fri\"").optional();
+    ArgDoc::required("schedule", ArgType::Text, "a cron expression, such as \"0 9 * * mon-fri\" or @daily").optional();
 
 const MISSED: &str = "add no job, one job (the default) or all jobs for missed ticks";
 
@@ -71,35 +72,50 @@ fn parse_cron(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::Cron(Box::new(request)))
 }
 
-/// CRON SET. First come the words of CRON, then the options of ADDJOB; MISSED may also stand at the end.
+/// The options of CRON SET itself.
+const OWN_OPTIONS: [&[u8]; 4] = [b"TZ", b"QUEUE", b"BODY", b"MISSED"];
+
+/// Separates the options from `at` on: where the value of each of [`OWN_OPTIONS`] is, and the words that belong to ADDJOB.
+fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec<u8>>) {
+    let (mut own, mut of_job, mut in_attributes) = ([None; 4], Vec::new(), false);
+    while let Some(word) = args.get(at) {
+        let is_last_missed = at + 2 == args.len() && word.eq_ignore_ascii_case(b"MISSED");
+        // Attributes may be called `queue` or `tz`, so only upper case ends a list of them.
+        let is_named = |index: &usize| match in_attributes && !is_last_missed {
+            true => word == OWN_OPTIONS[*index] && own[*index].is_none(),
+            false => word.eq_ignore_ascii_case(OWN_OPTIONS[*index]),
+        };
+        if let Some(index) = (0..OWN_OPTIONS.len()).find(is_named).filter(|_| at + 1 < args.len()) {
+            (own[index], at, in_attributes) = (Some(at + 1), at + 2, false);
+            continue;
+        }
+        let follows = job_option_arity(word);
+        let words = match follows {
+            Some(Follows::Nothing) => 1,
+            Some(Follows::Pairs) => 3,
+            Some(Follows::Value) | None => 2,
+        };
+        in_attributes = follows.map_or(in_attributes, |follows| follows == Follows::Pairs);
+        of_job.extend(args.iter().skip(at).take(words).map(<[u8]>::to_vec));
+        at += words;
+    }
+    (own, of_job)
+}
+
+/// CRON SET. Its own options and those of ADDJOB follow the schedule in any order.
 fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.at(2).is_empty() || args.at(2).len() > MAX_NAME {
         return Err(NAME);
     }
-    let text = |at: usize| args.get(at).map(|word| String::from_utf8_lossy(word).into_owned());
+    let text = |at: usize| String::from_utf8_lossy(args.get(at).unwrap_or_default()).into_owned();
     let is_every = args.at(3).eq_ignore_ascii_case(b"EVERY");
-    let when =
-        if is_every { format!("EVERY {}", text(4).unwrap_or_default()) } else { text(3).unwrap_or_default() };
-    let (mut zone, mut missed, mut queue, mut body) = (String::new(), Missed::default(), None, None);
-    let mut at = if is_every { 5 } else { 4 };
-    while let (Some(word), Some(value)) = (args.get(at), args.get(at + 1)) {
-        match word.to_ascii_uppercase().as_slice() {
-            b"TZ" => zone = text(at + 1).unwrap_or_default(),
-            b"QUEUE" => queue = Some(at + 1),
-            b"BODY" => body = Some(at + 1),
-            b"MISSED" => missed = parse_missed(value)?,
-            _ => break,
-        }
-        at += 2;
-    }
+    let when = if is_every { format!("EVERY {}", text(4)) } else { text(3) };
+    let ([zone, queue, body, missed], mut of_job) = split_options(&args, if is_every { 5 } else { 4 });
+    let missed = missed.map_or(Ok(Missed::default()), |at| parse_missed(args.at(at)))?;
     let (Some(queue), Some(body)) = (queue, body) else { return Err(FORM) };
-    let mut end = args.len();
-    if end >= at + 2 && args.at(end - 2).eq_ignore_ascii_case(b"MISSED") {
-        end -= 2;
-        missed = parse_missed(args.at(end + 1))?;
-    }
-    let args = args.truncated(end);
-    let (mut job, unique) = parse_job_options(&args, at)?;
+    let zone = zone.map(text).unwrap_or_default();
+    let spans: Vec<Span> = (0..of_job.len() as u32).map(Span::Large).collect();
+    let (mut job, unique) = parse_job_options(&Args::new(&spans, &[], &mut of_job), 0)?;
     if job.at.is_some() {
         return Err(WITH_DATE);
     }

@@ -181,6 +181,11 @@ const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-
 const OUT_OF_MEMORY: &str = "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it";
 
 impl CommandError {
+    /// An error with a fixed text. The enum is released and cannot gain variants, so new errors share the one that holds a text.
+    pub(crate) const fn with_text(text: &'static str) -> CommandError {
+        CommandError::Cron(text)
+    }
+
     /// The text of the error reply, its first word included, the leading `-` not. One line, whatever was sent.
     pub fn text(&self) -> Cow<'static, [u8]> {
         match self {

@@ -221,7 +221,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         "AT",
         "time",
         ArgType::Text,
-        "instead of DELAY, a date such as 2027-03-01T09:00:00+02:00, or Unix milliseconds; TTL counts from then",
+        "instead of DELAY, a date such as 2027-03-01T09:00:00+02:00, or a Unix time; TTL counts from then",
         |options, value| {
             options.at = Some(parse_instant(value).ok_or(CommandError::NotATime)?);
             Ok(())
@@ -400,6 +400,11 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::AddJobs(Box::new(AddJobs { model, bodies })))
 }
 
+/// What follows a word, if it is an option of ADDJOB.
+pub(super) fn job_option_arity(word: &[u8]) -> Option<options::Follows> {
+    options::follows(&ADDJOB_OPTIONS[..OPTIONS], word)
+}
+
 /// The options of ADDJOB from `first` on, for a job whose queue and body are said elsewhere.
 #[cold]
 pub(super) fn parse_job_options(
@@ -481,7 +486,7 @@ mod tests {
             ("ADDJOB q b", "-ERR wrong number of arguments for 'addjob' command"),
             ("ADDJOB q b -1", "-ERR timeout is negative"),
             ("ADDJOB q b abc", "-ERR timeout is not an integer or out of range"),
-            ("ADDJOB q b 5s", "-ERR timeout is not an integer or out of range"),
+            ("ADDJOB q b 5x", "-ERR timeout is not an integer or out of range"),
             ("ADDJOB q b abc NOSUCH", "-ERR syntax error"),
             ("ADDJOB q b abc REPLICATE 2 RETRY 0", "-ERR timeout is not an integer or out of range"),
             ("ADDJOB q b -1 TTL 0", "-ERR TTL must be a number > 0"),

@@ -160,6 +160,24 @@ pub(super) fn parse<T>(
     Ok(())
 }
 
+/// What follows the token of an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Follows {
+    Nothing,
+    Value,
+    Pairs,
+}
+
+/// What follows `word`; `None` if it is no option.
+pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> {
+    let row = rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word))?;
+    Some(match row.takes {
+        Takes::Nothing(_) => Follows::Nothing,
+        Takes::Pairs(_) => Follows::Pairs,
+        _ => Follows::Value,
+    })
+}
+
 /// For commands in which every word must be an option.
 pub(super) fn refuse<T>(_: &mut T, _: &[u8]) -> Result<(), CommandError> {
     Err(CommandError::Syntax)

@@ -124,6 +124,7 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             QConf::Del { queue: args.into_arg(2), fields }
         }
         len @ 5.. if is("set") && len % 2 == 1 => {
+            super::arguments::name_or_prefix(args.at(2))?;
             let pairs = (3..len).step_by(2).map(|at| value(args.at(at), args.at(at + 1)));
             let values = pairs.collect::<Result<_, _>>()?;
             QConf::Set { queue: args.into_arg(2), values }

@@ -255,6 +255,7 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         if !pattern.ends_with(b"*") {
             return Err(CommandError::PatternForm);
         }
+        arguments::name_or_prefix(pattern)?;
         return Ok(Request::GetByPattern(Box::new(GetByPattern { pattern, count, wait, with, lease })));
     }
     Ok(Request::GetJob(GetJob {

@@ -70,6 +70,7 @@ fn parse_qbind(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         5 if args.at(3).eq_ignore_ascii_case(b"WHERE") => Some(arguments::filter(args.at(4))?),
         _ => return Err(CommandError::Syntax),
     };
+    arguments::name_or_prefix(args.at(1))?;
     if args.at(1) == args.at(2) {
         return Err(CommandError::BoundToItself);
     }

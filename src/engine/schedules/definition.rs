@@ -83,7 +83,7 @@ impl Schedule {
         job: &AddJob<'_>,
         unique: Option<&Unique>,
     ) -> Result<Schedule, TimingError> {
-        Timing::parse(when, zone)?;
+        let when = Timing::stored_text(when, zone)?;
         let mut list = job.extras.clone();
         let mut set = |tag, value: &[u8]| list.set(tag, value);
         set(WHEN, when.as_bytes());
