@@ -197,6 +197,13 @@ impl Schedule {
     }
 }
 
+impl crate::engine::Engine {
+    /// The queue of the schedule with this name.
+    pub(crate) fn queue_of_schedule(&self, name: &[u8]) -> Option<Vec<u8>> {
+        self.known_schedule(name).map(|known| known.schedule.queue().to_vec())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
