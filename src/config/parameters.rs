@@ -95,7 +95,7 @@ parameters! {
         TlsPort = "tls-port", tls_port: u16 = 0, AtStart, in 0..=u64::from(MAX_CLIENT_PORT);
 
         /// The server's certificate chain, in PEM format.
-        /// It is reloaded on SIGHUP and when set. Open connections keep the old certificate.
+        /// It is reloaded when it changes, on SIGHUP and when set, unless the new one is expired or not yet valid.
         TlsCertFile = "tls-cert-file", tls_cert_file: Option<PathBuf> = None, AtRunTime;
 
         /// The certificate's private key, in unencrypted PEM format.
@@ -103,6 +103,10 @@ parameters! {
 
         /// The CA certificates that verify clients and other nodes, in PEM format.
         TlsCaCertFile = "tls-ca-cert-file", tls_ca_cert_file: Option<PathBuf> = None, AtRunTime;
+
+        /// How often, in seconds, the three files above are checked for changes; 0 disables the check.
+        TlsReloadInterval = "tls-reload-interval", tls_reload_interval: Seconds = Seconds(10), AtRunTime,
+            in 0..=MAX_INTEGER;
 
         /// Whether clients need a certificate: yes, optional or no. It does not replace the password.
         TlsAuthClients = "tls-auth-clients", tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes, AtRunTime;

@@ -18,6 +18,9 @@ pub(crate) enum Said {
     Denied,
     OtherCluster,
     Uncertified,
+    Handshake,
+    DuplicateId,
+    RefusedAsDuplicate,
     Distrusted,
 }
 

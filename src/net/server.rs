@@ -15,6 +15,7 @@ use mio::{Events, Poll, Waker};
 use super::allocator::Slack;
 use super::aof::{Aof, AofError, Load};
 use super::bus::{self, Bus, BusListener, Carrier, Resolver};
+use super::certificates::Certificates;
 use super::client::Closing;
 use super::clients::Clients;
 use super::clock::{Clock, MAX_SLEEP};
@@ -62,6 +63,7 @@ pub(crate) struct Server {
     pub(super) audit: Option<File>,
     /// What encrypted connections share, if they are served.
     pub(super) tls: Option<Rc<Acceptor>>,
+    pub(super) certificates: Certificates,
     pub(super) lateness: Lateness,
     pub(super) waker: Arc<Waker>,
     /// Whether other nodes can connect.
@@ -158,6 +160,7 @@ impl Server {
             users_version: 0,
             audit: None,
             tls: parts.tls,
+            certificates: Certificates::default(),
             config: parts.config,
             lateness: Lateness::default(),
             waker: parts.waker,
@@ -209,6 +212,7 @@ impl Server {
             self.watch_links();
         }
         self.look_for_seeds();
+        self.watch_certificates();
         self.save_nodes_again();
         self.end_pause();
         self.answer_guessers();
@@ -231,7 +235,7 @@ impl Server {
         let seeds = self.resolver.as_ref().and_then(Resolver::next_deadline);
         let others = [self.bus.next_deadline(), seeds, self.aof.next_rewrite(), self.nodes_file.next_retry()];
         let next = [self.engine.next_deadline(), self.paused_until, housekeeping, self.guard.next_deadline()];
-        let next = next.into_iter().chain(others).flatten().min();
+        let next = next.into_iter().chain(others).chain([self.next_certificate_check()]).flatten().min();
         let until = next.map(|next| {
             self.clock.tick();
             self.clock.until(next)

@@ -6,13 +6,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice, Read, Write};
+use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use mio::net::TcpStream;
+use parking_lot::Mutex;
 use rustls::{ServerConfig, ServerConnection};
 
+use super::log_limit::{LogLimit, Said};
 use crate::tunnel::Tunnel;
+use crate::types::{UnixMillis, tls_advice};
 
 /// Steps of beginning connections in one turn. One takes up to a millisecond, with an RSA key of 2048 bits.
 pub(super) const HANDSHAKE_STEPS: u32 = 4;
@@ -58,10 +63,25 @@ impl Acceptor {
     }
 }
 
+/// Logs a handshake that TLS has refused, at a limited rate. Connections that just end, such as health checks, are not logged.
+pub(super) fn log_refused_handshake(peer: Option<SocketAddr>, error: &io::Error) {
+    static LIMIT: LazyLock<(Instant, Mutex<LogLimit>)> = LazyLock::new(|| (Instant::now(), Mutex::default()));
+    if error.kind() != io::ErrorKind::InvalidData {
+        return;
+    }
+    let (start, limit) = &*LIMIT;
+    if let Some(unsaid) = limit.lock().due(Said::Handshake, UnixMillis(start.elapsed().as_millis() as u64)) {
+        let peer = peer.map(|peer| peer.to_string()).unwrap_or_default();
+        tracing::warn!(%peer, error = %tls_advice::explained(error), unsaid, "a TLS handshake has failed");
+    }
+}
+
 /// An encrypted connection.
 #[derive(Debug)]
 pub(crate) struct TlsStream {
     pub(crate) socket: TcpStream,
+    /// Kept for the log: a socket that was reset no longer knows it.
+    peer: Option<SocketAddr>,
     tls: Tunnel,
     acceptor: Rc<Acceptor>,
     /// The slot of the client, once it has one.
@@ -72,7 +92,7 @@ impl TlsStream {
     pub(crate) fn new(socket: TcpStream, acceptor: &Rc<Acceptor>) -> io::Result<TlsStream> {
         let config = Arc::clone(&acceptor.config.borrow());
         let tls = Tunnel::new(ServerConnection::new(config).map_err(io::Error::other)?);
-        Ok(TlsStream { socket, tls, acceptor: Rc::clone(acceptor), slot: u32::MAX })
+        Ok(TlsStream { peer: socket.peer_addr().ok(), socket, tls, acceptor: Rc::clone(acceptor), slot: u32::MAX })
     }
 
     /// Whether something that was written waits for the socket.
@@ -94,10 +114,15 @@ impl TlsStream {
 impl Read for TlsStream {
     /// Fills `buf` as far as the socket allows, so that a short read means that the socket is drained.
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.tls.is_shaking_hands() && !self.acceptor.may_shake_hands(self.slot) {
+        let is_shaking_hands = self.tls.is_shaking_hands();
+        if is_shaking_hands && !self.acceptor.may_shake_hands(self.slot) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let filled = self.tls.fill(&mut self.socket, buf)?;
+        let filled = self.tls.fill(&mut self.socket, buf).inspect_err(|error| {
+            if is_shaking_hands {
+                log_refused_handshake(self.peer, error);
+            }
+        })?;
         if filled > 0 && self.tls.has_ended() {
             // The next read tells the end, and nothing but this one would cause it.
             self.acceptor.unread.borrow_mut().push(self.slot);

@@ -21,6 +21,7 @@ mod search;
 mod spelling;
 pub(crate) mod text;
 mod time;
+pub(crate) mod tls_advice;
 pub mod value;
 
 pub use args::{ArgList, Args, Span};

@@ -107,6 +107,13 @@ pub(crate) fn normalize(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     Ok(lines(&decode(bytes)?).flat_map(|line| [line, b"\n"]).flatten().copied().collect())
 }
 
+/// Decodes a PEM file. Its lines may be indented, and may have been joined by concatenating files without a final line ending.
+pub(crate) fn normalize_pem(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
+    let text = decode(bytes)?;
+    let text = String::from_utf8_lossy(&with_plain_spaces(&text)).replace("----------", "-----\n-----");
+    Ok(lines(text.as_bytes()).flat_map(|line| [line.trim_ascii(), b"\n"]).flatten().copied().collect())
+}
+
 /// The lines of decoded text, which end with LF, CRLF or CR.
 pub(crate) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let pieces = text.split_inclusive(|byte| *byte == b'\n');

@@ -8,6 +8,7 @@ mod node;
 mod process;
 mod queue;
 mod text;
+mod tls;
 
 use std::fmt::Write as _;
 
@@ -15,6 +16,7 @@ use super::info::InfoSource;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
 use text::Samples;
+pub(crate) use tls::tls_metrics;
 
 /// What a family counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +85,7 @@ pub struct HttpFacts {
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
-    node.chain(process).chain(queue::FAMILIES.iter().map(|family| family.metric)).chain([DEAD_LETTER_QUEUE])
+    node.chain([tls::EXPIRY]).chain(process).chain(queue::FAMILIES.iter().map(|family| family.metric)).chain([DEAD_LETTER_QUEUE])
 }
 
 /// The metrics of the node.

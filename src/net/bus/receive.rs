@@ -10,7 +10,7 @@ use crate::engine::{Input, Via};
 use crate::net::client::ReadEnd;
 use crate::net::log_limit::Said;
 use crate::net::server::Server;
-use crate::types::{Millis, UnixMillis};
+use crate::types::{Millis, UnixMillis, tls_advice};
 
 /// How much one link may bring in one turn. More than a client's share, since a link carries what all clients of
 /// another node cause.
@@ -187,7 +187,7 @@ impl Server {
                 (self.bus.links.get(slot), self.bus.log.due(Said::Uncertified, self.now))
             {
                 tracing::warn!(
-                    address = %link.address(), %error, unsaid,
+                    address = %link.address(), error = %tls_advice::explained(error), unsaid,
                     "closing a link between nodes: TLS has failed; all nodes need tls-cluster and certificates of one authority"
                 );
             }

@@ -1,10 +1,14 @@
 //! What the parameters whose names begin with `tls-` come to: for clients, for HTTP and for links between nodes.
 
+mod inspect;
+mod pem;
+mod reload;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -15,22 +19,84 @@ use super::bus::{LinkTls, NodeVerifier};
 use super::http::HttpTls;
 use super::server::Server;
 use crate::config::{Configuration, TlsAuthClients, TlsCluster, TlsProtocols};
+use crate::types::UnixMillis;
+use crate::types::tls_advice::CA_AS_OWN_CERTIFICATE;
+use inspect::{Chain, SUPPORTED_KEYS};
+
+/// The certificate that the server uses.
+#[derive(Debug, Default)]
+pub(super) struct Certificates {
+    /// `None` while nothing uses TLS.
+    loaded: Option<Loaded>,
+    has_started: bool,
+    watch: reload::Watch,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    chain: Vec<CertificateDer<'static>>,
+    expiry: Option<UnixMillis>,
+    files: reload::Fingerprint,
+}
+
+impl Certificates {
+    /// When the certificate in use expires.
+    pub(super) fn expiry(&self) -> Option<UnixMillis> {
+        self.loaded.as_ref()?.expiry
+    }
+
+    /// Reads the node's certificate and key. An invalid certificate is accepted only at the start, so that the node can serve
+    /// its other ports, and if it is already in use.
+    fn read(&self, config: &Configuration) -> Result<(Identity, Loaded), String> {
+        // Taken first, so that a change during the read is seen by the next check.
+        let files = reload::fingerprint(config);
+        let (chain, key) = identity(config)?;
+        let parsed = Chain::parse(&chain);
+        if self.loaded.as_ref().is_none_or(|loaded| loaded.chain != chain) {
+            match parsed.check_validity(wall_clock()).map_err(|why| about_certificate(config, &why)) {
+                Err(error) if self.has_started => return Err(error),
+                Err(error) => tracing::error!("{error}; clients and other nodes will refuse it"),
+                Ok(()) => {}
+            }
+            if parsed.is_authority() {
+                tracing::warn!("{}", about_certificate(config, CA_AS_OWN_CERTIFICATE));
+            }
+        }
+        Ok(((chain.clone(), key), Loaded { chain, expiry: parsed.expiry(), files }))
+    }
+}
 
 impl Server {
     /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
     pub(super) fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
-        let clients = self.tls.is_some().then(|| for_clients(config, config.tls_auth_clients)).transpose()?;
-        let http = config.tls_http.then(|| for_http(config)).transpose()?;
-        let links = (config.tls_cluster != TlsCluster::No).then(|| for_links(config)).transpose()?;
-        if let (Some(acceptor), Some(clients)) = (&self.tls, clients) {
-            acceptor.replace(clients);
+        let (mut http, mut links, mut loaded) = (None, None, None);
+        if self.tls.is_some() || config.tls_http || config.tls_cluster != TlsCluster::No {
+            let (own, read) = self.certificates.read(config)?;
+            let clients = self.tls.is_some().then(|| for_clients_as(config, &own, config.tls_auth_clients)).transpose()?;
+            http = config.tls_http.then(|| for_http(config, &own)).transpose()?;
+            links = (config.tls_cluster != TlsCluster::No).then(|| for_links(config, &own)).transpose()?;
+            loaded = Some(read);
+            if let (Some(acceptor), Some(clients)) = (&self.tls, clients) {
+                acceptor.replace(clients);
+            }
         }
         if let Some(mailbox) = &self.http {
             mailbox.encrypt_with(http);
         }
         self.bus.encrypt_with(links, self.poll.registry());
+        (self.certificates.loaded, self.certificates.has_started) = (loaded, true);
         Ok(())
     }
+}
+
+/// The time that peers check certificates against. The event loop's clock never goes back, so it may differ.
+fn wall_clock() -> UnixMillis {
+    UnixMillis(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
+}
+
+fn about_certificate(config: &Configuration, text: &str) -> String {
+    let path = config.path_of(config.tls_cert_file.as_deref().unwrap_or(Path::new("")));
+    format!("tls-cert-file {}: {text}", path.display())
 }
 
 /// The cryptography: that of `ring`, since it builds with a C compiler alone and in seconds. Its keys are not agreed on in a way that
@@ -42,7 +108,10 @@ fn provider() -> Arc<CryptoProvider> {
 
 /// How clients are served, or what is wrong with the parameters.
 pub(super) fn for_clients(config: &Configuration, auth: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
-    let own = identity(config)?;
+    for_clients_as(config, &identity(config)?, auth)
+}
+
+fn for_clients_as(config: &Configuration, own: &Identity, auth: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
     let verifier = if auth == TlsAuthClients::No {
         WebPkiClientVerifier::no_client_auth()
     } else {
@@ -60,20 +129,19 @@ pub(super) fn for_clients(config: &Configuration, auth: TlsAuthClients) -> Resul
 }
 
 /// Health checks have no certificates, so the handshake demands none; all other requests do.
-fn for_http(config: &Configuration) -> Result<HttpTls, String> {
+fn for_http(config: &Configuration, own: &Identity) -> Result<HttpTls, String> {
     let needs_certificate = config.tls_auth_clients == TlsAuthClients::Yes;
     let auth = if needs_certificate { TlsAuthClients::Optional } else { config.tls_auth_clients };
-    Ok(HttpTls { config: for_clients(config, auth)?, needs_certificate })
+    Ok(HttpTls { config: for_clients_as(config, own, auth)?, needs_certificate })
 }
 
-fn for_links(config: &Configuration) -> Result<LinkTls, String> {
-    let (chain, key) = identity(config)?;
+fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> {
     let roots = authorities(&file(config, "tls-ca-cert-file for tls-cluster", &config.tls_ca_cert_file)?)?;
     let verifier = Arc::new(NodeVerifier { roots, algorithms: provider().signature_verification_algorithms });
-    let accepting = server_config(config, (chain.clone(), key.clone_key()), verifier.clone())?;
+    let accepting = server_config(config, own, verifier.clone())?;
     let opening = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&versions(config));
     let opening = opening.and_then(|opening| {
-        opening.dangerous().with_custom_certificate_verifier(verifier).with_client_auth_cert(chain, key)
+        opening.dangerous().with_custom_certificate_verifier(verifier).with_client_auth_cert(own.0.clone(), own.1.clone_key())
     });
     let mut opening = opening.map_err(|error| error.to_string())?;
     // Links are few and live long: each one shows its certificates.
@@ -85,22 +153,25 @@ fn for_links(config: &Configuration) -> Result<LinkTls, String> {
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 fn identity(config: &Configuration) -> Result<Identity, String> {
-    let chain = certificates("tls-cert-file", &file(config, "tls-cert-file", &config.tls_cert_file)?)?;
+    let chain = pem::certificates("tls-cert-file", &file(config, "tls-cert-file", &config.tls_cert_file)?)?;
+    Chain::parse(&chain).check_support().map_err(|why| about_certificate(config, &why))?;
     let path = file(config, "tls-key-file", &config.tls_key_file)?;
-    let key = PrivateKeyDer::from_pem_file(&path)
-        .map_err(|error| format!("tls-key-file {}: {}", path.display(), why(&error)))?;
+    let key = pem::private_key("tls-key-file", &path)?;
+    if provider().key_provider.load_private_key(key.clone_key()).is_err() {
+        return Err(format!("tls-key-file {}: this kind of key is not supported; {SUPPORTED_KEYS}", path.display()));
+    }
     Ok((chain, key))
 }
 
 fn server_config(
     config: &Configuration,
-    (chain, key): Identity,
+    (chain, key): &Identity,
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, String> {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&versions(config));
     let builder = builder.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier);
     builder
-        .with_single_cert(chain, key)
+        .with_single_cert(chain.clone(), key.clone_key())
         .map_err(|error| format!("tls-cert-file and tls-key-file do not fit together: {error}"))
 }
 
@@ -120,26 +191,8 @@ fn file(config: &Configuration, name: &str, path: &Option<PathBuf>) -> Result<Pa
 
 fn authorities(path: &Path) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates("tls-ca-cert-file", path)? {
+    for certificate in pem::certificates("tls-ca-cert-file", path)? {
         roots.add(certificate).map_err(|error| format!("tls-ca-cert-file {}: {error}", path.display()))?;
     }
     Ok(roots)
-}
-
-fn certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let found = read.map_err(|error| format!("{name} {}: {}", path.display(), why(&error)))?;
-    if found.is_empty() {
-        Err(format!("{name} {}: it has no certificate", path.display()))
-    } else {
-        Ok(found)
-    }
-}
-
-fn why(error: &pem::Error) -> String {
-    match error {
-        pem::Error::Io(error) => super::process::os_text(error),
-        pem::Error::NoItemsFound => "it has no private key in PEM format without a password".to_owned(),
-        error => error.to_string(),
-    }
 }

@@ -1,0 +1,74 @@
+//! What a certificate says about itself: when it is valid, and properties that TLS libraries refuse.
+
+use rustls::pki_types::CertificateDer;
+use x509_cert::certificate::{CertificateInner, Raw, Version};
+use x509_cert::der::Decode as _;
+use x509_cert::der::asn1::ObjectIdentifier;
+use x509_cert::ext::pkix::BasicConstraints;
+use x509_cert::time::Time;
+
+use crate::types::UnixMillis;
+
+const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
+const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
+const P521: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.35");
+
+/// The keys that the cryptography provider signs with.
+pub(super) const SUPPORTED_KEYS: &str = "use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits";
+
+/// The chain of `tls-cert-file`.
+pub(super) struct Chain {
+    /// The node's certificate and its issuer. Those above may be expired cross-signatures that clients skip.
+    certificates: Vec<CertificateInner<Raw>>,
+}
+
+impl Chain {
+    pub(super) fn parse(chain: &[CertificateDer<'_>]) -> Chain {
+        Chain { certificates: chain.iter().take(2).map_while(|der| CertificateInner::from_der(der).ok()).collect() }
+    }
+
+    /// When the first of the certificates expires.
+    pub(super) fn expiry(&self) -> Option<UnixMillis> {
+        self.certificates.iter().map(|certificate| millis(certificate.tbs_certificate().validity().not_after)).min()
+    }
+
+    /// Refuses a chain that is expired or not yet valid.
+    pub(super) fn check_validity(&self, now: UnixMillis) -> Result<(), String> {
+        for (certificate, what) in self.certificates.iter().zip(["certificate", "certificate of the issuer"]) {
+            let validity = certificate.tbs_certificate().validity();
+            if millis(validity.not_after) < now {
+                return Err(format!("the {what} expired at {}", validity.not_after));
+            }
+            if millis(validity.not_before) > now {
+                return Err(format!("the {what} is not valid before {}", validity.not_before));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a certificate that this server cannot use at all.
+    pub(super) fn check_support(&self) -> Result<(), String> {
+        let Some(own) = self.certificates.first().map(CertificateInner::tbs_certificate) else { return Ok(()) };
+        if own.version() != Version::V3 {
+            return Err("the certificate is X.509 version 1, and TLS needs version 3; issue it with a subjectAltName \
+                        extension (openssl x509 -req -extfile FILE)"
+                .to_owned());
+        }
+        let parameters = own.subject_public_key_info().algorithm.parameters.as_ref();
+        match parameters.and_then(|parameters| parameters.decode_as::<ObjectIdentifier>().ok()) {
+            None | Some(P256 | P384) => Ok(()),
+            Some(P521) => Err(format!("the curve P-521 is not supported; {SUPPORTED_KEYS}")),
+            Some(curve) => Err(format!("the curve {curve} is not supported; {SUPPORTED_KEYS}")),
+        }
+    }
+
+    /// Whether the node's certificate is a CA certificate, as `openssl req -x509` makes by default.
+    pub(super) fn is_authority(&self) -> bool {
+        let own = self.certificates.first().map(CertificateInner::tbs_certificate);
+        matches!(own.map(|own| own.get_extension::<BasicConstraints>()), Some(Ok(Some((_, constraints)))) if constraints.ca)
+    }
+}
+
+fn millis(time: Time) -> UnixMillis {
+    UnixMillis(time.to_unix_duration().as_secs() * 1000)
+}
