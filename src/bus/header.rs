@@ -10,6 +10,7 @@
 //! | 14     | 2    | number of gossip entries                                          |
 //! | 16     | 40   | node ID of the sender                                             |
 //! | 56     | 46   | announced address: text, filled up with at least one zero, else 0 |
+//! | 87     | 8    | within those zeros: the instance ID (`instance.rs`), else 0       |
 //! | 96     | 6    | within those zeros: [`ClusterMark`](super::ClusterMark), else 0   |
 //! | 102    | 4    | marker of nodes that know more than RC1, else 0                   |
 //! | 106    | 4    | what they know: [`Features`]                                      |
@@ -194,6 +195,21 @@ pub(super) fn blank(out: &mut Vec<u8>) -> usize {
     put(&mut bytes, 12, (LAST_TYPE + 1).to_be_bytes());
     out.extend_from_slice(&bytes);
     start
+}
+
+/// The type of a frame that has a whole header.
+pub(super) fn message_type(frame: &[u8]) -> u16 {
+    u16::from_be_bytes([frame[12], frame[13]])
+}
+
+/// Whether a frame is a PING, PONG or MEET.
+pub(super) fn is_heartbeat(frame: &[u8]) -> bool {
+    frame.len() >= HEADER_LEN && matches!(message_type(frame), kind::PING | kind::PONG | kind::MEET)
+}
+
+/// Whether it is one of a node that knows more than RC1.
+pub(super) fn is_announcing_heartbeat(frame: &[u8]) -> bool {
+    is_heartbeat(frame) && frame[102..].starts_with(&MARKER)
 }
 
 /// Says in a frame that ends with `out` how long it is.

@@ -6,6 +6,8 @@ use super::cluster_mark::ClusterMark;
 use super::encode::{Reader, encode, encode_your_jobs};
 use super::frame::MAX_FRAME_LEN;
 use super::header::{Envelope, Features, HEADER_LEN, Header, set_len};
+use super::instance::InstanceId;
+use super::link_note::LinkNote;
 use super::message::{MAX_JOBS, Message, kind};
 use super::protection::Protection;
 use super::session::{LinkNonce, Sealer};
@@ -56,6 +58,7 @@ pub struct FrameWriter {
     peer: Option<Features>,
     frames: u64,
     mark: Option<ClusterMark>,
+    instance: Option<InstanceId>,
     /// What is done to frames before they leave; nothing without a secret.
     protection: Option<Box<Protection>>,
 }
@@ -77,6 +80,23 @@ impl FrameWriter {
     /// Sets the mark that PING, PONG and MEET bear from now on.
     pub fn set_mark(&mut self, mark: Option<ClusterMark>) {
         self.mark = mark;
+    }
+
+    /// Sets the instance ID that PING, PONG and MEET bear from now on.
+    pub(crate) fn set_instance(&mut self, instance: InstanceId) {
+        self.instance = Some(instance);
+    }
+
+    /// Puts a note behind the messages. False if the peer could not skip it, and nothing was done.
+    pub(crate) fn push_note(&mut self, header: &Header, note: LinkNote<'_>) -> bool {
+        let is_understood = self.speaks(header, Features::BATCH.and(Features::SKIPS));
+        if is_understood {
+            self.close_batch();
+            self.open_batch(header);
+            note.encode(&mut self.buffer);
+            self.close_batch();
+        }
+        is_understood
     }
 
     /// Sets what the peer announced on this link. What was pushed before stays as it is.
@@ -226,6 +246,9 @@ impl FrameWriter {
         if encoded {
             if let Some(mark) = self.mark {
                 mark.put(&mut self.buffer[start..]);
+            }
+            if let Some(instance) = self.instance {
+                instance.put(&mut self.buffer[start..]);
             }
             self.frames += 1;
             self.seal(header, start);

@@ -1,47 +1,113 @@
-//! Copying a log while a server writes it.
+//! `--backup`: copies all that a node stores, while it runs.
 //!
-//! Files only grow, and none is written any more once the next one has been begun. So sizes are taken from the last file to
-//! the first: a file that has a successor with records is then whole. All files are open before the first is copied, and a
-//! rewrite that removes them meanwhile takes nothing away.
+//! The files of the AOF only grow, and none is written any more once the next one has been begun. So sizes are taken from the
+//! last file to the first: a file that has a successor with records is then whole. All files are open before the first is
+//! copied, and a rewrite that removes them meanwhile takes nothing away. The node table is replaced atomically, and is opened
+//! after the AOF, so it knows every policy and member that a copied job depends on.
 
-use std::fs::{self, File};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
 
-use super::files::{cut, read, split};
+use super::files::{self, cut, read, split};
+use super::manifest::{Entry, MANIFEST, Manifest, Role};
+use super::verify::{read_nodes, summary};
 use super::{INVALID, Terminal, VALID, bytes, say, shown};
 use crate::aof::{FileLayer as _, Names};
+use crate::bus::cluster_name_file;
+use crate::config::{self, Invocation};
 use crate::disk::OsFiles;
 use crate::types::counted;
 
 /// A rewrite may remove files between the moments in which they are listed and opened, but hardly so often.
 const ATTEMPTS: usize = 100;
 
-/// Copies all files that belong to a name into a directory, and reads the copy as a server would.
-pub(super) fn backup(path: &Path, to: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let (dir, name) = split(path);
+/// Where a node's files are, as far as the command line says.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Locations {
+    /// The node's configuration file, which names the others.
+    pub(super) config: Option<PathBuf>,
+    pub(super) aof: Option<PathBuf>,
+    pub(super) nodes: Option<PathBuf>,
+    pub(super) acl: Option<PathBuf>,
+}
+
+impl Locations {
+    /// The name of the AOF, and the other files to copy.
+    fn resolve(&self) -> io::Result<(PathBuf, Vec<(Role, PathBuf)>)> {
+        let (mut aof, mut nodes, mut acl) = (self.aof.clone(), self.nodes.clone(), self.acl.clone());
+        if let Some(path) = &self.config {
+            let start_dir = std::env::current_dir()?;
+            let parsed = config::parse([start_dir.join(path).into()], &start_dir, &mut config::read_source);
+            let Invocation::Run(startup) = parsed.map_err(io::Error::other)? else { unreachable!("a path is no option") };
+            let config = startup.config;
+            if aof.is_none() && !config.appendonly {
+                return Err(io::Error::other(format!(
+                    "{} does not set appendonly yes, so the AOF may be missing or old; to copy it anyway, name it",
+                    shown(path)
+                )));
+            }
+            aof.get_or_insert(config.path_of(config.appendfilename.path()));
+            nodes.get_or_insert(config.path_of(config.cluster_config_file.path()));
+            acl = acl.or(config.aclfile.as_ref().map(|path| config.path_of(path)));
+        }
+        let aof = aof.expect("the command line names it or the configuration");
+        let nodes = nodes.or(Some(split(&aof).0.join("nodes.conf")).filter(|path| path.exists()));
+        let name = nodes.as_deref().map(cluster_name_file).filter(|path| path.exists());
+        let others = [(Role::Nodes, nodes), (Role::Acl, acl), (Role::ClusterName, name)];
+        Ok((aof, others.into_iter().filter_map(|(role, path)| Some((role, path?))).collect()))
+    }
+}
+
+/// Copies the files of a node into a directory, reads the copy as a server would, and writes the manifest.
+pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
+    let (path, others) = locations.resolve()?;
+    let (dir, name) = split(&path);
     let names = Names::new(&name);
-    fs::create_dir_all(to)?;
-    if !names.all(&OsFiles::new(to)?.list()?).is_empty() {
+    // Jobs and password hashes are not for other users.
+    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    if !names.all(&OsFiles::new(to)?.list()?).is_empty() || to.join(MANIFEST).exists() {
         say(terminal, &format!("{} has files of {name} already; name an empty directory", shown(to)))?;
         return Ok(INVALID);
     }
-    let files = match open(&dir, &names)? {
+    let created = files::now();
+    let mut sources: Vec<(Role, Source)> = match open(&dir, &names)? {
         Ok(files) if files.is_empty() => {
-            say(terminal, &format!("Cannot open file: {}", shown(path)))?;
+            say(terminal, &format!("Cannot open file: {}", shown(&path)))?;
             return Ok(INVALID);
         }
-        Ok(files) => files,
+        Ok(files) => files.into_iter().map(|file| (Role::Aof, file)).collect(),
         Err(missing) => return say(terminal, &format!("ERROR: {missing}")).map(|()| INVALID),
     };
+    for (role, path) in others {
+        let file = File::open(&path).map_err(|error| io::Error::other(format!("{}: {error}", shown(&path))))?;
+        // Scripts for earlier releases copy the node table themselves, perhaps beforehand.
+        let target = to.join(split(&path).1);
+        if target.exists() {
+            if std::fs::read(&target)? != std::fs::read(&path)? || target.canonicalize()? == path.canonicalize()? {
+                return Err(io::Error::other(format!("{} exists already; name an empty directory", shown(&target))));
+            }
+            std::fs::remove_file(target)?;
+        }
+        sources.push((role, (split(&path).1, file, u64::MAX)));
+    }
     let mut total = 0;
-    for (name, file, size) in &files {
+    for (_, (name, file, size)) in &sources {
         total += copy(file, *size, &to.join(name))?;
     }
-    File::open(to)?.sync_all()?;
-    say(terminal, &format!("copied {}, {}", counted(files.len() as u64, "file", "files"), bytes(total)))?;
-    verify(&to.join(&name), to, terminal)
+    say(terminal, &format!("copied {}, {}", counted(sources.len() as u64, "file", "files"), bytes(total)))?;
+    match sources.iter().find(|(role, _)| *role == Role::Nodes) {
+        Some((_, (name, ..))) => say(terminal, &summary(&read_nodes(&to.join(name))?))?,
+        None => say(terminal, NO_NODE_TABLE)?,
+    }
+    let outcome = verify(&to.join(&name), to, terminal)?;
+    let files = sources.iter().map(|(role, (name, ..))| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
+    Manifest { created, aof_name: name, files }.write(to).map(|()| outcome)
 }
+
+const NO_NODE_TABLE: &str = "WARNING: there is no nodes.conf beside the AOF, so this backup lacks the node's identity, policies, \
+     pauses, schedules, bindings and users; name the file with --nodes, or use --config";
 
 /// A file by its name, and how many of its bytes belong to the copy.
 type Source = (String, File, u64);
@@ -79,9 +145,10 @@ fn measured(files: Vec<(String, File)>) -> io::Result<Vec<Source>> {
     Ok(measured)
 }
 
-fn copy(from: &File, size: u64, to: &Path) -> io::Result<u64> {
-    let mut file = File::create_new(to)?;
-    file.set_permissions(from.metadata()?.permissions())?;
+/// Copies up to `size` bytes into a new file, which has the permissions of the old one and is writable by its owner.
+pub(super) fn copy(from: &File, size: u64, to: &Path) -> io::Result<u64> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(to)?;
+    file.set_permissions(Permissions::from_mode(from.metadata()?.permissions().mode() | 0o200))?;
     let copied = io::copy(&mut from.take(size), &mut file)?;
     file.sync_all()?;
     Ok(copied)

@@ -1,4 +1,5 @@
-//! The program `disque-check-aof`: shows the contents of an append-only file, repairs it, converts it.
+//! The program `disque-check-aof`: shows the contents of an append-only file, repairs it, converts it, and makes and
+//! restores backups.
 //!
 //! It understands the files of this server, one by one or all that belong to a name, and those of RC1, for which
 //! usage and output are those of RC1's program, except that characters that were expected and found
@@ -8,10 +9,13 @@ mod backup;
 mod convert;
 mod files;
 mod jobs;
+mod manifest;
 mod options;
 mod progress;
 mod rc1;
 mod report;
+mod restore;
+mod verify;
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, Write};
@@ -54,7 +58,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Termina
 fn act(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     match &options.action {
         Action::Help(text) => say(terminal, text).map(|()| VALID),
-        Action::Backup { output } => backup::backup(&options.file, output, terminal),
+        Action::Backup { output, locations } => backup::backup(locations, output, terminal),
+        Action::VerifyBackups(dirs) => verify::verify(dirs, terminal),
+        Action::Restore { backup, separate } => restore::restore(backup, &options.file, separate.as_deref(), terminal),
         Action::ToRc1 { output } => convert::to_rc1(&options.file, output, terminal),
         Action::FromRc1 { output } => convert::from_rc1(&options.file, output, terminal),
         Action::Verify if files::is_single(&options.file) && options::is_rc1(&options.file)? => {

@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use super::backup::Locations;
+
 /// What is to be done with which file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Options {
@@ -17,19 +19,28 @@ pub(super) struct Options {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Verify,
-    Backup { output: PathBuf },
+    Backup { output: PathBuf, locations: Locations },
+    VerifyBackups(Vec<PathBuf>),
+    Restore { backup: PathBuf, separate: Option<String> },
     ToRc1 { output: PathBuf },
     FromRc1 { output: PathBuf },
     Help(String),
 }
 
 const HELP: &str = "\
-disque-check-aof: verifies, repairs and converts append-only files.
+disque-check-aof: verifies, repairs and converts append-only files; makes and restores backups.
 
   disque-check-aof [--fix] [--json] FILE    verify and summarize; --fix repairs after confirmation
-  disque-check-aof --backup DIR FILE        take a verified backup, even while the server runs
   disque-check-aof --to-rc1 OUT FILE        convert to the format of Disque 1.0-rc1
   disque-check-aof --from-rc1 NAME FILE     convert from that format
+
+  disque-check-aof --backup DIR --config CONF
+  disque-check-aof --backup DIR FILE [--nodes NODES] [--aclfile USERS]
+      back up a node, even while it runs; NODES is nodes.conf beside FILE by default
+  disque-check-aof --verify DIR...
+      verify backups; several must cover exactly one cluster
+  disque-check-aof --restore DIR TARGET [--separate CLUSTER]
+      make a data directory from a backup; --separate isolates it from the original cluster
 
 FILE is one file (disque.aof.3.log), or an appendfilename (disque.aof) for all its files.
 NAME is an appendfilename that no running server uses.
@@ -43,14 +54,20 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
     let program = program.unwrap_or_else(|| "disque-check-aof".to_owned());
     let mut options = Options { action: Action::Verify, file: PathBuf::new(), fix: false, json: false };
     let mut files = Vec::new();
-    let mut count = 0;
+    let (mut count, mut locations, mut separate) = (0, Locations::default(), None);
     while let Some(argument) = arguments.next() {
         count += 1;
         let mut output = || arguments.next().map(PathBuf::from).ok_or(usage(&program));
         match argument.to_str() {
             Some("--fix") => options.fix = true,
             Some("--json") => options.json = true,
-            Some("--backup") => options.action = Action::Backup { output: output()? },
+            Some("--backup") => options.action = Action::Backup { output: output()?, locations: Locations::default() },
+            Some("--config") => locations.config = Some(output()?),
+            Some("--nodes") => locations.nodes = Some(output()?),
+            Some("--aclfile") => locations.acl = Some(output()?),
+            Some("--verify") => options.action = Action::VerifyBackups(Vec::new()),
+            Some("--restore") => options.action = Action::Restore { backup: output()?, separate: None },
+            Some("--separate") => separate = Some(cluster_name(&output()?)?),
             Some("--to-rc1") => options.action = Action::ToRc1 { output: output()? },
             Some("--from-rc1") => options.action = Action::FromRc1 { output: output()? },
             Some("--help" | "-h") => options.action = Action::Help(HELP.to_owned()),
@@ -61,21 +78,48 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
             _ => files.push(PathBuf::from(argument)),
         }
     }
-    if matches!(options.action, Action::Help(_)) {
-        return Ok(options);
-    }
+    let has_locations = locations != Locations::default();
+    let needs_file = match &mut options.action {
+        Action::Help(_) => return Ok(options),
+        Action::Backup { locations: known, .. } if separate.is_none() => {
+            *known = Locations { aof: files.first().cloned(), ..locations };
+            known.config.is_none() || !files.is_empty()
+        }
+        Action::Restore { separate: known, .. } if !has_locations => {
+            *known = separate;
+            true
+        }
+        _ if has_locations => return Err("--config, --nodes and --aclfile go with --backup".to_owned()),
+        _ if separate.is_some() => return Err("--separate goes with --restore".to_owned()),
+        Action::VerifyBackups(dirs) => {
+            *dirs = std::mem::take(&mut files);
+            dirs.is_empty()
+        }
+        _ => true,
+    };
     match <[PathBuf; 1]>::try_from(files) {
+        _ if !needs_file => {}
         Ok([file]) => options.file = file,
         Err(files) if count == 2 && files.len() == 2 => {
             return Err(format!("Invalid argument: {}", files[0].display()));
         }
         Err(files) if files.len() > 1 => return Err("Invalid arguments".to_owned()),
-        Err(_) => return Err(usage(&program)),
+        Err(_) if options.action == Action::Verify => return Err(usage(&program)),
+        Err(_) => return Err(HELP.to_owned()),
     }
-    if options.fix && options.action != Action::Verify {
+    let has_no_json = matches!(options.action, Action::VerifyBackups(_) | Action::Restore { .. });
+    if (options.fix && options.action != Action::Verify) || (options.json && has_no_json) {
         return Err("Invalid arguments".to_owned());
     }
     Ok(options)
+}
+
+fn cluster_name(word: &Path) -> Result<String, String> {
+    let is_name = |name: &&str| {
+        name.starts_with(char::is_alphanumeric) && name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter))
+    };
+    let name = word.to_str().filter(is_name).ok_or("--separate takes a name of letters, digits, '-', '_' and '.'")?;
+    Ok(name.to_owned())
 }
 
 fn usage(program: &str) -> String {

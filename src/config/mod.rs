@@ -51,7 +51,7 @@ pub use parameters::{Configuration, Setting};
 pub use released::{Config, Loaded, Parameter, ParameterSet, Section, StartAction, load};
 pub use sample::sample;
 pub use secret::{ClusterAuth, ClusterName, ClusterSecret};
-pub use seeds::{AnnouncedIp, Seed, Seeds};
+pub use seeds::{AnnouncedIp, Hostname, Seed, Seeds};
 pub use system::read_source;
 pub use table::{Change, SettingSet};
 pub use tls::{TlsAuthClients, TlsCluster, TlsProtocols};

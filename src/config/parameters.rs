@@ -13,7 +13,7 @@ use super::kinds::{
     Password, SlowerThan,
 };
 use super::secret::{ClusterAuth, ClusterName, ClusterSecret};
-use super::seeds::{AnnouncedIp, Seeds};
+use super::seeds::{AnnouncedIp, Hostname, Seeds};
 use super::table::{Change, Group, SettingSet, parameters};
 use super::tls::{TlsAuthClients, TlsCluster, TlsProtocols};
 use crate::engine::EvictionPolicy;
@@ -251,7 +251,7 @@ parameters! {
         ClusterSeeds = "cluster-seeds", cluster_seeds: Seeds = Seeds::default(), AtStart;
 
         /// Nodes with different names refuse each other, which prevents accidental merges.
-        /// A node without a name accepts all. The name is not a secret.
+        /// A node without a name accepts all names except those that begin with restored:. The name is not a secret.
         ClusterName = "cluster-name", cluster_name: ClusterName = ClusterName::default(), AtRunTime;
 
         /// A shared secret that authenticates and encrypts the cluster bus: openssl rand -hex 32.
@@ -271,6 +271,11 @@ parameters! {
         /// Set it behind NAT, such as container port mappings. Disque 1.0-rc1 nodes ignore it.
         ClusterAnnounceIp = "cluster-announce-ip", cluster_announce_ip: AnnouncedIp = AnnouncedIp(None),
             AtRunTime;
+
+        /// The host name that HELLO gives clients in place of this node's address; empty means the address.
+        /// Clients verify the node's TLS certificate against it. Nodes still connect to each other by address.
+        ClusterAnnounceHostname = "cluster-announce-hostname", cluster_announce_hostname: Hostname =
+            Hostname::default(), AtRunTime;
 
         /// The client port to announce; 0 means port.
         ClusterAnnouncePort = "cluster-announce-port", cluster_announce_port: u16 = 0, AtRunTime,

@@ -52,7 +52,6 @@ macro_rules! released {
 
         /// Later parameters get their defaults.
         impl From<Config> for Configuration {
-            #[allow(clippy::needless_update, reason = "the table may have no later parameter")]
             fn from(config: Config) -> Configuration {
                 Configuration {
                     $($( $field: config.$field, )+)+
@@ -356,5 +355,15 @@ mod tests {
         let rewritten = String::from_utf8(config.rewrite(text.as_bytes(), changed)).unwrap();
         assert_eq!(load_text(&rewritten).unwrap().config, config);
         assert_eq!(Startup::from(load_text(&rewritten).unwrap()).config.maxmemory, ByteSize(2 << 30));
+    }
+
+    #[test]
+    fn a_later_parameter_is_never_dropped_silently() {
+        let error = load_text("cluster-announce-hostname a.example").unwrap_err();
+        assert!(error.to_string().contains("config::parse"), "{error}");
+        assert!(matches!(
+            Config::default().set(b"tls-reload-interval", b"1"),
+            Err(SetError::Unsupported { .. })
+        ));
     }
 }

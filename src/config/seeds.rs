@@ -105,6 +105,40 @@ impl Value for AnnouncedIp {
     }
 }
 
+/// The host name that a node announces to clients; empty if it announces none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Hostname(String);
+
+impl Hostname {
+    /// `None` unless the bytes are a host name or empty.
+    pub(crate) fn new(name: &[u8]) -> Option<Hostname> {
+        std::str::from_utf8(name)
+            .ok()
+            .filter(|name| name.is_empty() || is_name(name))
+            .map(|name| Hostname(name.to_owned()))
+    }
+
+    /// The name.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Value for Hostname {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        const EXPECTED: &str = "one host name without a port, such as disque-0.example.com";
+        Hostname::new(one(words, EXPECTED)?).ok_or(ValueError::Expected(EXPECTED))
+    }
+
+    fn show(&self) -> Vec<u8> {
+        self.0.clone().into_bytes()
+    }
+
+    fn write(&self) -> Option<Vec<u8>> {
+        Some(self.show()).filter(|name| !name.is_empty())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,9 +7,9 @@ use super::stream::Stream;
 use crate::acl::User;
 use crate::command::CommandSpec;
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
-use crate::engine::{ClientId, Effects, HandedJob, JobDetails, JobRow, Reply};
+use crate::engine::{HelloNode, ClientId, Effects, HandedJob, JobDetails, JobRow, Reply};
 use crate::resp::{Output, Value, write};
-use crate::types::UnixMillis;
+use crate::types::{NodeId, UnixMillis};
 
 /// The connections by slot. The low bits of a [`ClientId`] are the slot, the rest is a number that was not used
 /// before, so that an ID is found at once and never names two connections.
@@ -163,8 +163,8 @@ impl Clients {
     /// Writes the engine's reply to the client's output. `port` is what HELLO tells about this node.
     /// A reply for a connection that is gone has nowhere to go.
     pub(crate) fn reply(&mut self, id: ClientId, reply: &Reply, effects: &Effects, acting: u32, port: u16) {
-        if let Reply::Hello { .. } | Reply::JobAndWorker(_) = reply {
-            return self.reply_about_connections(id, reply, effects, acting, port);
+        if let Reply::JobAndWorker(job) = reply {
+            return self.reply_with_worker(id, job, acting);
         }
         self.answer(id, acting, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
@@ -175,27 +175,29 @@ impl Clients {
         }
     }
 
-    /// Writes a reply that tells something about connections, which the engine does not know.
+    /// Writes a job with the connection that has it, which the engine does not know.
     #[cold]
-    fn reply_about_connections(
+    fn reply_with_worker(&mut self, id: ClientId, job: &JobDetails, acting: u32) {
+        let worker = self.worker_of(job);
+        self.answer(id, acting, |client| {
+            let protocol = client.protocol;
+            move |output: &mut Output| reply::job_and_worker(job, worker.as_ref(), protocol, output)
+        });
+    }
+
+    /// Writes the reply to HELLO, with the host names that nodes announce in place of their addresses.
+    #[cold]
+    pub(crate) fn reply_hello<'a>(
         &mut self,
         id: ClientId,
-        reply: &Reply,
-        effects: &Effects,
+        (me, nodes): (&NodeId, &[HelloNode]),
+        hostname: &dyn Fn(&NodeId) -> Option<&'a str>,
         acting: u32,
         port: u16,
     ) {
-        if let Reply::JobAndWorker(job) = reply {
-            let worker = self.worker_of(job);
-            return self.answer(id, acting, |client| {
-                let protocol = client.protocol;
-                move |output: &mut Output| reply::job_and_worker(job, worker.as_ref(), protocol, output)
-            });
-        }
         self.answer(id, acting, |client| {
-            let context =
-                ReplyContext { protocol: client.protocol, local_ip: client.stream.local_ip(), port };
-            move |output: &mut Output| reply::encode(reply, effects, &context, output)
+            let context = ReplyContext { protocol: client.protocol, local_ip: client.stream.local_ip(), port };
+            move |output: &mut Output| reply::hello(me, nodes, hostname, &context).encode(context.protocol, output.bytes_mut())
         });
     }
 

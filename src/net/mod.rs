@@ -149,6 +149,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
         }
     }
     secrets::take(&mut config).map_err(ServeError::Secret)?;
+    nodes_file::take_cluster_name(&mut config).map_err(ServeError::Secret)?;
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;

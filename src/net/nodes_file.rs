@@ -7,8 +7,9 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::durable;
-use crate::bus::{NodesConf, NodesConfError};
-use crate::types::{Millis, PolicyRow, UnixMillis};
+use crate::bus::{NodesConf, NodesConfError, cluster_name_file};
+use crate::config::{Configuration, Setting};
+use crate::types::{Millis, PolicyRow, UnixMillis, text};
 
 /// How long after a failure the file is written again.
 const RETRY: Millis = Millis(1000);
@@ -102,6 +103,22 @@ impl NodesFile {
     pub(crate) fn next_retry(&self) -> Option<UnixMillis> {
         self.retry_at
     }
+}
+
+/// Takes the cluster name that a restore has stored beside the node table. It overrides the configuration, which may be a copy
+/// of the original cluster's.
+pub(super) fn take_cluster_name(config: &mut Configuration) -> Result<(), String> {
+    let path = cluster_name_file(&config.path_of(config.cluster_config_file.path()));
+    let name = match fs::read(&path).and_then(|bytes| Ok(text::decode(&bytes)?)) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(()),
+        name => name.map_err(|error| format!("{}: {error}", path.display()))?,
+    };
+    let name = name.trim_ascii();
+    if name.is_empty() || config.set(Setting::ClusterName.name().as_bytes(), name).is_err() {
+        return Err(format!("{}: must hold the name of the cluster", path.display()));
+    }
+    tracing::info!("cluster-name is {}, from {}", String::from_utf8_lossy(name), path.display());
+    Ok(())
 }
 
 fn lock(file: &File, path: &Path) -> Result<(), NodesFileError> {

@@ -34,7 +34,7 @@ use crate::acl::Users;
 use crate::command::CommandTable;
 use crate::config::Configuration;
 use crate::engine::{Control, Effect, Effects, Engine, Input, Reply};
-use crate::types::{Millis, UnixMillis};
+use crate::types::{Millis, NodeId, UnixMillis};
 
 /// Everything that runs on the loop's thread.
 pub(crate) struct Server {
@@ -138,6 +138,8 @@ impl Server {
             bus::register(&mut parts.bus_listeners, parts.poll.registry(), tokens::bus_listener)?;
         }
         let now = parts.clock.tick();
+        let mut bus = Bus::new(now);
+        bus.members.update(&parts.engine.nodes_conf());
         Ok(Server {
             poll: parts.poll,
             listeners: parts.listeners,
@@ -149,7 +151,7 @@ impl Server {
             engine: parts.engine,
             effects: Effects::new(),
             clients: Clients::default(),
-            bus: Bus::new(now),
+            bus,
             commands: parts.commands,
             nodes_file: parts.nodes_file,
             operator: parts.operator,
@@ -431,6 +433,11 @@ impl Server {
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
                 }
+                (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
+                    let own = Some(self.config.cluster_announce_hostname.as_str()).filter(|name| !name.is_empty());
+                    let hostname = |id: &NodeId| if id == me { own } else { self.bus.members.hostname(id) };
+                    self.clients.reply_hello(*client, (me, nodes), &hostname, acting, self.config.client_port());
+                }
                 (Effect::Reply { client, reply }, _) if sight::may_tell_of_others(reply) => {
                     let user = self.clients.user(*client).unwrap_or(self.users.default_user());
                     let narrowed = sight::narrowed(reply, user, &self.engine);
@@ -454,6 +461,7 @@ impl Server {
                 (Effect::CloseLink { link }, _) => self.bus.close_link(*link, by),
                 (Effect::PeerFeatures { link, features }, _) => self.bus.set_features(*link, *features),
                 (Effect::SaveNodes(conf), _) => {
+                    self.bus.members.update(conf);
                     if let Err(error) = self.nodes_file.save(conf, self.now) {
                         tracing::error!(%error, "cannot save the node table");
                         unsaved =

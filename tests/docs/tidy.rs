@@ -12,7 +12,7 @@ const ROOMS: [(&str, &[&str]); 16] = [
     ("bus", &["types", "bus"]),
     ("aof", &["types", "aof"]),
     ("disk", &["types", "aof", "disk"]),
-    ("check", &["types", "aof", "disk", "check"]),
+    ("check", &["types", "aof", "disk", "bus", "config", "check"]),
     ("engine", &["types", "bus", "aof", "engine"]),
     ("command", &["types", "resp", "engine", "command"]),
     ("acl", &["types", "engine", "command", "acl"]),

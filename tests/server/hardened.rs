@@ -1,6 +1,7 @@
 //! Servers with exactly the configuration that docs/operations/security.md shows, and clients for them.
 
 use std::io::{Read as _, Write as _};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use disque::resp::Value;
@@ -27,10 +28,15 @@ impl Hardened {
     /// Starts a node with other places and ports than the page has, and with these further arguments.
     pub fn start(more: &[&str]) -> Hardened {
         // Another process may take a port between the choice and the start; then others are chosen.
-        (0..20).find_map(|_| Hardened::try_start(more)).expect("a server can be started")
+        (0..20).find_map(|_| Hardened::try_start(more, &|_| {})).expect("a server can be started")
     }
 
-    fn try_start(more: &[&str]) -> Option<Hardened> {
+    /// The same in a directory that `prepare` has filled.
+    pub fn start_with(more: &[&str], prepare: &dyn Fn(&Path)) -> Hardened {
+        (0..20).find_map(|_| Hardened::try_start(more, prepare)).expect("a server can be started")
+    }
+
+    fn try_start(more: &[&str], prepare: &dyn Fn(&Path)) -> Option<Hardened> {
         let (dir, port, http_port) = (Scratch::new(), free_port(), free_port());
         let here = dir.path().to_str().expect("the path is text");
         let write =
@@ -45,6 +51,7 @@ impl Hardened {
             "disque.conf",
             &places.iter().fold(example("conf").to_owned(), |conf, place| conf.replace(place, here)),
         );
+        prepare(dir.path());
         let args = words(&format!(
             "disque.conf --tls-port {port} --http-port {http_port} --bind 127.0.0.1 --logfile log"
         ));

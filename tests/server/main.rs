@@ -19,6 +19,7 @@ mod aof_files;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod aof_kill;
 mod attacks;
+mod backup;
 mod benchmark;
 mod bulky;
 mod bus;

@@ -99,9 +99,7 @@ mod decode;
 mod encode;
 
 pub(super) use decode::Entries;
-#[cfg(test)]
-pub(super) use encode::put_with_length;
-pub(super) use encode::{encode, encode_your_jobs};
+pub(super) use encode::{encode, encode_your_jobs, put_with_length};
 
 /// Where the flags of a message begin.
 const FLAG_SHIFT: u32 = 5;

@@ -51,3 +51,7 @@ pub(in crate::bus) const ASKFIGURES: u16 = 35;
 pub(in crate::bus) const HELDBACK: u16 = 36;
 pub(in crate::bus) const MATCH: u16 = 38;
 pub(in crate::bus) const FIGURES: u16 = 37;
+
+// Kinds of `LinkNote`.
+pub(in crate::bus) const HOSTNAME: u16 = 120;
+pub(in crate::bus) const DUPLICATEID: u16 = 121;

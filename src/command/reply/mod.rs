@@ -84,7 +84,7 @@ pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Ou
             scan_head(*cursor, jobs.len(), bytes);
             jobs.iter().for_each(|job| details::job(job, protocol, out));
         }
-        Reply::Hello { me, nodes } => hello(me, nodes, ctx).encode(protocol, bytes),
+        Reply::Hello { me, nodes } => hello(me, nodes, &|_| None, ctx).encode(protocol, bytes),
         Reply::NodeId(id) => write::bulk(bytes, &id.text()),
         Reply::Nodes(conf) => {
             // Clients read six words per line; what only the file knows is not for them.
@@ -188,7 +188,7 @@ fn scan_head(cursor: u64, len: usize, out: &mut Vec<u8>) {
 }
 
 /// Every node has exactly four elements, all of them bulk strings: libraries check it.
-fn hello(me: &NodeId, nodes: &[HelloNode], ctx: &ReplyContext) -> Value {
+pub(crate) fn hello<'a>(me: &NodeId, nodes: &[HelloNode], hostname: &dyn Fn(&NodeId) -> Option<&'a str>, ctx: &ReplyContext) -> Value {
     let mut items = vec![Value::Int(1), node_id(me)];
     items.extend(nodes.iter().map(|node| {
         // Where this node is, the client knows best. Another one without an address is nowhere.
@@ -196,7 +196,8 @@ fn hello(me: &NodeId, nodes: &[HelloNode], ctx: &ReplyContext) -> Value {
         let known = node.ip.or(ctx.local_ip.filter(|_| myself));
         let ip = known.map_or(String::new(), |ip| ip.to_canonical().to_string());
         let port = if myself && node.ip.is_none() && node.port == 0 { ctx.port } else { node.port };
-        let texts = [ip, port.to_string(), node.priority.to_string()];
+        let host = hostname(&node.id).filter(|_| myself || node.ip.is_some()).map_or(ip, str::to_owned);
+        let texts = [host, port.to_string(), node.priority.to_string()];
         let fields = texts.into_iter().map(|text| Value::Bulk(text.into_bytes()));
         Value::Array(std::iter::once(node_id(&node.id)).chain(fields).collect())
     }));

@@ -78,6 +78,7 @@ fn value(parameter: Setting) -> BoxedStrategy<String> {
         P::UnixSocket | P::LogFile | P::PidFile | P::ClusterSecretFile => quoted("[^\0]{0,20}"),
         P::Dir | P::ClusterConfigFile => quoted("[^\0]{1,20}"),
         P::AppendFileName => quoted("[^\0/.]{1,20}"),
+        P::ClusterAnnounceHostname => quoted("[a-z0-9.-]{0,20}"),
         other => Just(super::super::reference::default_text(other)).boxed(),
     }
 }

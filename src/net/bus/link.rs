@@ -8,6 +8,7 @@ use std::time::Duration;
 use mio::net::TcpStream;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
+use super::claims::Identity;
 use super::wrapping::Wrapping;
 use crate::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, Session};
 use crate::config::BindAddress;
@@ -25,6 +26,9 @@ pub(super) struct Link {
     pub(super) output: FrameWriter,
     /// What seals it, if the cluster has a secret.
     pub(super) session: Option<Box<Session>>,
+    pub(super) identity: Identity,
+    /// The host name last announced on it: by the other end on an own link, by this node on a peer's link.
+    pub(super) hostname: String,
     /// The socket may have bytes to read; edge-triggered readiness will not say so again.
     pub(super) readable: bool,
     /// The other end will send nothing more: a short read is not the last one.
@@ -80,6 +84,8 @@ impl Link {
             reader: FrameReader::new(MAX_FRAME_LEN),
             output: FrameWriter::new(),
             session: None,
+            identity: Identity::default(),
+            hostname: String::new(),
             readable: false,
             hung_up: false,
             dirty: false,

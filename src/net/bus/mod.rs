@@ -12,7 +12,9 @@
 //! Invariants: `own` names exactly the links that this node opened; a link in `dirty` or `resume` says so;
 //! `input_held` is the sum over the readers of the links.
 
+mod claims;
 mod link;
+mod members;
 mod receive;
 mod seal;
 mod seeds;
@@ -27,20 +29,25 @@ mod wrapping;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use mio::{Interest, Registry, Token};
+use rand::TryRng as _;
+use rand::rngs::SysRng;
 
 use super::log_limit::{LogLimit, Said};
 use super::server::Server;
 use super::tls::HANDSHAKE_STEPS;
 use super::tokens;
 use crate::admin::{BusFacts, BusTraffic};
-use crate::bus::ClusterMark;
+use crate::bus::{ClusterMark, InstanceId};
 use crate::engine::{Input, LinkId, PeerLinkId};
 use crate::types::{Millis, UnixMillis};
+use claims::Claims;
 use link::{Link, Side};
+use members::Members;
 use seal::Seal;
 use slots::Slots;
 use wrapping::Wrapping;
@@ -86,6 +93,10 @@ pub(super) struct Bus {
     seal: Option<Seal>,
     /// What stands for `cluster-name`, if there is one.
     mark: Option<ClusterMark>,
+    /// Tells this process from others with the same node ID.
+    instance: InstanceId,
+    pub(super) members: Members,
+    claims: Claims,
     /// What links are encrypted with; `None` with `tls-cluster no`.
     tls: Option<LinkTls>,
     /// Steps of handshakes that may still be done in this turn.
@@ -126,6 +137,9 @@ impl Bus {
             traffic: BusTraffic::default(),
             seal: None,
             mark: None,
+            instance: InstanceId(NonZeroU64::MIN | SysRng.try_next_u64().expect("the system gave random bytes before")),
+            members: Members::default(),
+            claims: Claims::default(),
             tls: None,
             handshake_steps: HANDSHAKE_STEPS,
         }
@@ -140,7 +154,7 @@ impl Bus {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         let connect_by = self.connecting.first().map(|(at, _)| *at);
         let stalled = (self.input_held > 0).then_some(self.next_check);
-        [connect_by, stalled, self.lazy_until].into_iter().flatten().min()
+        [connect_by, stalled, self.lazy_until, self.claims.next_deadline()].into_iter().flatten().min()
     }
 
     /// Bytes that the links hold, for the memory account.
@@ -182,6 +196,7 @@ impl Bus {
                 Ok(opened) => opened,
                 Err(error) => {
                     tracing::debug!(%address, %error, "cannot connect to a node");
+                    self.members.set_unreachable(address, true);
                     return self.downs.push_back(id);
                 }
             };
@@ -198,6 +213,7 @@ impl Bus {
                 Link::new(Side::Own { id, address, connect_by: Some(connect_by) }, stream, open.now);
             link.wrapping = wrapping;
             link.output.set_mark(self.mark);
+            link.output.set_instance(self.instance);
             link.session = self.seal.as_ref().map(|seal| seal.opening(&mut link.output));
             link
         });
@@ -253,6 +269,7 @@ impl Bus {
             let mut link = Link::new(Side::Peer { id, address, to }, stream, now);
             link.wrapping = wrapping;
             link.output.set_mark(self.mark);
+            link.output.set_instance(self.instance);
             link.session = self.seal.as_ref().map(Seal::accepting);
             link
         });
@@ -268,7 +285,8 @@ impl Bus {
         let mut link = self.links.remove(slot)?;
         self.input_held -= link.reader.pending();
         match link.side {
-            Side::Own { id, connect_by, .. } => {
+            Side::Own { id, connect_by, address } => {
+                self.members.set_unreachable(address, !link.identity.is_known());
                 self.own.remove(&id);
                 connect_by.map(|at| self.connecting.remove(&(at, slot)));
             }

@@ -3,9 +3,11 @@
 use std::io;
 
 use super::MAX_INPUT_HELD;
+use super::claims::Sender;
 use super::link::Link;
 use crate::admin::{Cut, Dropped};
-use crate::bus::{Admitted, BusError, FrameReader, decode};
+use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Message, decode};
+use crate::config::Hostname;
 use crate::engine::{Input, Via};
 use crate::net::client::ReadEnd;
 use crate::net::log_limit::Said;
@@ -28,6 +30,8 @@ enum Stop {
     Drained,
     /// It had its share.
     Share,
+    /// The link waits until its sender is accepted.
+    Held,
     /// The link is gone, or must go.
     Gone,
 }
@@ -36,6 +40,9 @@ impl Server {
     /// Takes in what a link brings, until it is drained or has had its share.
     pub(super) fn serve_link(&mut self, slot: u32) {
         let Some(link) = self.bus.links.get_mut(slot) else { return };
+        if link.identity.is_held() {
+            return;
+        }
         let via = link.via();
         // The engine may close this link at any message, so what is needed to go on is taken out of it.
         let mut reader = std::mem::replace(&mut link.reader, FrameReader::new(0));
@@ -48,7 +55,7 @@ impl Server {
         self.bus.input_held += reader.pending();
         link.reader = reader;
         match stop {
-            Stop::Gone => {}
+            Stop::Gone | Stop::Held => {}
             Stop::Drained => link.busy_since = None,
             Stop::Share => self.after_share(slot),
         }
@@ -107,8 +114,10 @@ impl Server {
             };
             let messages = self.take_frame(slot, via, frame);
             *share = share.saturating_sub(messages.max(1));
-            if self.bus.links.get(slot).is_none() {
-                return Stop::Gone;
+            match self.bus.links.get(slot) {
+                None => return Stop::Gone,
+                Some(link) if link.identity.is_held() => return Stop::Held,
+                Some(_) => {}
             }
         }
     }
@@ -126,10 +135,15 @@ impl Server {
                 }
             }
         }
-        if self.bus.mark.is_some_and(|mark| mark.differs_in(frame)) {
+        if ClusterMark::excludes(self.bus.mark, frame) {
             self.cut_other_cluster(slot);
             return 0;
         }
+        self.deliver_frame(slot, via, frame)
+    }
+
+    /// The same for a frame that is unsealed and of this cluster.
+    pub(super) fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
         let (header, messages) = match decode(frame, self.now) {
             Ok(frame) => frame,
             Err(error) => {
@@ -140,12 +154,20 @@ impl Server {
         if let (Via::Peer { .. }, Some(link)) = (via, self.bus.links.get_mut(slot)) {
             // What is answered on a link of the peer's own; for links of this node the engine tells.
             link.output.set_features(header.features);
+            if !link.identity.is(&header.sender) && !self.take_claim(slot, &header, frame) {
+                return 0;
+            }
+        } else if let Some(note) = LinkNote::of(frame) {
+            self.take_note(slot, note);
         }
         let mut count = 0;
         for message in messages.take(MAX_BATCH_MESSAGES) {
             match message {
                 Ok(message) => {
                     self.bus.traffic.count_message_in();
+                    if matches!((via, &message), (Via::Own(_), Message::Pong { .. })) {
+                        self.take_pong(slot, &header, frame);
+                    }
                     if Server::requests_report(&message) {
                         self.send_report(Input::Message { via, header: &header, message });
                     } else {
@@ -161,6 +183,30 @@ impl Server {
             }
         }
         count
+    }
+
+    /// Records who answers on an own link. Its host name, if it has one, came before.
+    fn take_pong(&mut self, slot: u32, header: &Header, frame: &[u8]) {
+        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        link.identity.take_pong(Sender::of(header, frame));
+        self.bus.members.set_unreachable(link.address(), false);
+        self.bus.members.set_hostname(header.sender, &link.hostname);
+    }
+
+    fn take_note(&mut self, slot: u32, note: LinkNote<'_>) {
+        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        match note {
+            LinkNote::Hostname(name) => Hostname::new(name).unwrap_or_default().as_str().clone_into(&mut link.hostname),
+            LinkNote::DuplicateId => {
+                if let Some(unsaid) = self.bus.log.due(Said::RefusedAsDuplicate, self.now) {
+                    tracing::error!(
+                        by = %link.address(), unsaid,
+                        "the cluster refuses this process, since another one has its node ID. To replace that one, stop it \
+                         and restart this one. To run a copy, restore it with disque-check-aof --restore --separate"
+                    );
+                }
+            }
+        }
     }
 
     fn after_share(&mut self, slot: u32) {

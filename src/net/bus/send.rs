@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::link::{self, Side};
 use super::{Bus, Opening};
 use crate::admin::Cut;
-use crate::bus::{Features, Header, Message, Notice};
+use crate::bus::{Features, Header, LinkNote, Message, Notice};
 use crate::config::Configuration;
 use crate::engine::{LinkId, SendTo};
 use crate::net::log_limit::Said;
@@ -70,7 +70,14 @@ impl Bus {
             SendTo::Own(link) => self.own_slot(link),
             SendTo::Peer(link) => self.peer_slot(link),
         };
-        let Some(slot) = slot else { return };
+        if let Some(slot) = slot {
+            self.send_on(slot, header, message, by);
+        }
+    }
+
+    /// The same for the link in a slot.
+    #[inline]
+    pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, by: Carrier<'_>) {
         let Some(link) = self.links.get(slot) else { return };
         if !link.is_up() {
             return;
@@ -80,6 +87,16 @@ impl Bus {
             return;
         }
         let Some(link) = self.links.get_mut(slot) else { return };
+        match message {
+            Message::Ping { .. } | Message::Meet { .. } => link.identity.count_ping(),
+            Message::Pong { .. } => {
+                let hostname = by.config.cluster_announce_hostname.as_str();
+                if link.hostname != hostname && link.output.push_note(header, LinkNote::Hostname(hostname.as_bytes())) {
+                    hostname.clone_into(&mut link.hostname);
+                }
+            }
+            _ => {}
+        }
         if !link.output.push(header, message, by.now) {
             return;
         }

@@ -19,6 +19,7 @@ impl Server {
             self.bus.next_check = self.now + CHECK_PERIOD;
             self.cut_stalled();
         }
+        self.review_claims();
         self.report_lost_links();
         for slot in std::mem::take(&mut self.bus.unwritten) {
             self.bus.mark_dirty(slot);
@@ -41,6 +42,7 @@ impl Server {
         let is_stalled = |slot: &u32| {
             links
                 .get(*slot)
+                .filter(|link| !link.identity.is_held())
                 .is_some_and(|link| link.reader.pending() > 0 && now.since(link.last_input) >= patience)
         };
         let stalled: Vec<u32> = links.iter().map(|(slot, _)| slot).filter(is_stalled).collect();

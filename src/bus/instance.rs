@@ -1,0 +1,57 @@
+//! The instance ID in PING, PONG and MEET, which tells two processes with the same node ID apart.
+//!
+//! It lies in the unused end of the announced address, in front of the cluster mark. Readers stop at the first zero of the
+//! address, so nodes that know no instance IDs skip it. An announced IPv6 address of more than 30 characters leaves no room.
+
+use std::num::NonZeroU64;
+
+use super::header::is_announcing_heartbeat;
+
+const INSTANCE_AT: usize = 87;
+
+/// A random number that a process draws when it starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct InstanceId(pub(crate) NonZeroU64);
+
+impl InstanceId {
+    /// The instance that sent a frame, if the frame says so.
+    pub(crate) fn of(frame: &[u8]) -> Option<InstanceId> {
+        let bytes = has_place(frame).then(|| frame[INSTANCE_AT..].first_chunk())??;
+        NonZeroU64::new(u64::from_be_bytes(*bytes)).map(InstanceId)
+    }
+
+    pub(super) fn put(self, frame: &mut [u8]) {
+        if has_place(frame) {
+            frame[INSTANCE_AT..][..8].copy_from_slice(&self.0.get().to_be_bytes());
+        }
+    }
+}
+
+fn has_place(frame: &[u8]) -> bool {
+    is_announcing_heartbeat(frame) && frame[INSTANCE_AT - 1] == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bus::{ClusterMark, Features, FrameWriter, Header, Message, decode};
+    use crate::types::{NodeId, UnixMillis};
+
+    #[test]
+    fn the_instance_shares_the_address_field_with_the_address_and_the_mark() {
+        let instance = InstanceId(NonZeroU64::MAX);
+        for (ip, fits) in [("255.255.255.255", true), ("1111:2222:3333:4444:5555::6666", true), ("1111:2222:3333:4444:5555:6::777", false)] {
+            let (sender, ip) = (NodeId::from_bytes([1; 20]), ip.parse().ok());
+            let header = Header { sender, ip, port: 1, bus_port: None, leaving: false, features: Some(Features::OURS) };
+            let mut writer = FrameWriter::new();
+            writer.set_features(header.features);
+            writer.set_instance(instance);
+            writer.set_mark(ClusterMark::of(b"a"));
+            writer.push(&header, &Message::Ping { gossip: Vec::new() }, UnixMillis(0));
+            let frame = writer.bytes();
+            assert_eq!(decode(frame, UnixMillis(0)).unwrap().0, header);
+            assert_eq!(InstanceId::of(frame), fits.then_some(instance), "{ip:?}");
+            assert!(ClusterMark::of(b"b").unwrap().differs_in(frame));
+        }
+    }
+}

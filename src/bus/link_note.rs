@@ -1,0 +1,64 @@
+//! Messages between the two ends of a link that do not concern the engine.
+//!
+//! The node that accepted the link sends them. Each is a batch of its own with one length-prefixed entry, so nodes that do not
+//! know them skip them.
+
+use super::batch::put_with_length;
+use super::header::{HEADER_LEN, message_type};
+use super::message::kind;
+
+/// One such message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkNote<'a> {
+    /// The sender's `cluster-announce-hostname`; empty if it was removed.
+    Hostname(&'a [u8]),
+    /// The sender closes the link because another process has the receiver's node ID.
+    DuplicateId,
+}
+
+impl<'a> LinkNote<'a> {
+    /// The note in a frame that was decoded without an error.
+    pub(crate) fn of(frame: &'a [u8]) -> Option<LinkNote<'a>> {
+        let [head, note_kind, a, b, c, d, rest @ ..] = frame.get(HEADER_LEN..)? else { return None };
+        if message_type(frame) != kind::BATCH || u16::from(*head) != kind::WITH_LENGTH {
+            return None;
+        }
+        let payload = rest.get(..u32::from_le_bytes([*a, *b, *c, *d]) as usize)?;
+        match u16::from(*note_kind) {
+            kind::HOSTNAME => Some(LinkNote::Hostname(payload)),
+            kind::DUPLICATEID => Some(LinkNote::DuplicateId),
+            _ => None,
+        }
+    }
+
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        match self {
+            LinkNote::Hostname(name) => put_with_length(kind::HOSTNAME, out, |out| out.extend_from_slice(name)),
+            LinkNote::DuplicateId => put_with_length(kind::DUPLICATEID, out, |_| {}),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bus::{Features, FrameWriter, Header, decode};
+    use crate::types::{NodeId, UnixMillis};
+
+    #[test]
+    fn notes_go_only_to_peers_that_can_skip_them() {
+        let (sender, features) = (NodeId::from_bytes([1; 20]), Some(Features::OURS));
+        let header = Header { sender, ip: None, port: 1, bus_port: None, leaving: false, features };
+        for note in [LinkNote::Hostname(b"a.example"), LinkNote::DuplicateId] {
+            let mut writer = FrameWriter::new();
+            for peer in [None, Some(Features::BATCH)] {
+                writer.set_features(peer);
+                assert!(!writer.push_note(&header, note) && writer.bytes().is_empty());
+            }
+            writer.set_features(features);
+            assert!(writer.push_note(&header, note));
+            assert_eq!(LinkNote::of(writer.bytes()), Some(note));
+            assert_eq!(decode(writer.bytes(), UnixMillis(0)).unwrap().1.count(), 0);
+        }
+    }
+}

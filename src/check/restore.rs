@@ -1,0 +1,114 @@
+//! `--restore`: makes the data directory of a node from its backup.
+//!
+//! A separate cluster keeps the node IDs, since jobs name their holders by them. It cannot reach the original: its node table
+//! has no addresses, and its cluster name is exclusive.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
+use std::path::Path;
+
+use super::backup::copy;
+use super::manifest::Role;
+use super::verify::Backup;
+use super::{Terminal, VALID, say, shown};
+use crate::aof::{FileLayer as _, Names};
+use crate::bus::{EXCLUSIVE_NAME_PREFIX, NodeFlags, NodesConf, cluster_name_file};
+use crate::disk::OsFiles;
+
+/// The directory inside the target in which the files are prepared.
+const STAGING: &str = "restore.tmp";
+
+/// Verifies a backup and restores it into `to`; with `separate`, as a node of a new cluster with that name.
+pub(super) fn restore(from: &Path, to: &Path, separate: Option<&str>, terminal: &mut Terminal<'_>) -> io::Result<u8> {
+    let backup = Backup::open(from, terminal)?;
+    let name_file = shown(&cluster_name_file(Path::new(&backup.nodes_name)));
+    let cluster_name = separate.map(|name| format!("{EXCLUSIVE_NAME_PREFIX}{name}"));
+    if cluster_name.is_some() && fs::read_to_string(from.join(&name_file)).ok().as_deref().map(str::trim) == cluster_name.as_deref() {
+        return Err(io::Error::other("the backup is of a cluster with this name; choose another one for --separate"));
+    }
+    fs::create_dir_all(to)?;
+    check_unused(from, to, &backup, &name_file)?;
+    let staging = to.join(STAGING);
+    // An interrupted restore may have left it.
+    let _ = fs::remove_dir_all(&staging);
+    fs::create_dir(&staging)?;
+    for entry in &backup.manifest.files {
+        copy(&File::open(from.join(&entry.name))?, u64::MAX, &staging.join(&entry.name))?;
+        entry.check(&staging).map_err(io::Error::other)?;
+    }
+    if let Some(name) = &cluster_name {
+        write(&staging.join(&backup.nodes_name), &without_addresses(&backup.nodes).to_string())?;
+        write(&staging.join(&name_file), &format!("{name}\n"))?;
+    }
+    install(&staging, to, &name_file)?;
+    say(terminal, &advice(&backup, to, cluster_name.as_deref())).map(|()| VALID)
+}
+
+/// Refuses a directory that holds the data of a node. An ACL file that equals the backup's may be there.
+fn check_unused(from: &Path, to: &Path, backup: &Backup, name_file: &str) -> io::Result<()> {
+    let listed = OsFiles::new(to)?.list()?;
+    let mut used = Names::new(&backup.manifest.aof_name).all(&listed);
+    let is_same = |name: &str| fs::read(from.join(name)).ok() == fs::read(to.join(name)).ok();
+    let acl = backup.manifest.file(Role::Acl).filter(|name| !is_same(name));
+    used.extend(listed.into_iter().filter(|name| *name == backup.nodes_name || name == name_file || acl == Some(name)));
+    match used.first() {
+        Some(name) => Err(io::Error::other(format!("{} already has {name}; restore into an empty directory", shown(to)))),
+        None => Ok(()),
+    }
+}
+
+fn without_addresses(nodes: &NodesConf) -> NodesConf {
+    let mut nodes = nodes.clone();
+    for line in &mut nodes.nodes {
+        (line.ip, line.port, line.bus_port) = (None, 0, None);
+        line.flags.set(NodeFlags::NOADDR, !line.flags.has(NodeFlags::MYSELF));
+    }
+    nodes
+}
+
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    let _ = fs::remove_file(path);
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}
+
+/// Moves the prepared files into place, the cluster name first: without it the node could join the original cluster.
+fn install(staging: &Path, to: &Path, name_file: &str) -> io::Result<()> {
+    let owner = fs::metadata(to)?;
+    let mut names = OsFiles::new(staging)?.list()?;
+    names.sort_by_key(|name| name != name_file);
+    for name in names {
+        // Lets root restore into the directory of the server's user. Other users cannot give files away, and need not.
+        let _ = chown(staging.join(&name), Some(owner.uid()), Some(owner.gid()));
+        fs::rename(staging.join(&name), to.join(&name))?;
+        File::open(to)?.sync_all()?;
+    }
+    fs::remove_dir(staging)
+}
+
+fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
+    let mut options = format!("--dir {} --appendonly yes", shown(to));
+    if backup.manifest.aof_name != "disque.aof" {
+        options += &format!(" --appendfilename {}", backup.manifest.aof_name);
+    }
+    if backup.nodes_name != "nodes.conf" {
+        options += &format!(" --cluster-config-file {}", backup.nodes_name);
+    }
+    let mut notes = vec![match cluster_name {
+        Some(name) => format!(
+            "It belongs to the separate cluster {name}. Restore the other nodes with the same name, and connect them with \
+             cluster-seeds or disque --cluster create before you start workers."
+        ),
+        None => "It rejoins its cluster, so the original node must be stopped. For a copy, use --separate NAME.".to_owned(),
+    }];
+    match backup.manifest.file(Role::Acl) {
+        Some(name) => options += &format!(" --aclfile {name}"),
+        None if backup.nodes.policies.iter().any(|row| row.is_of_user() && row.stamp.is_none()) => notes.push(
+            "The node had an aclfile, which the backup lacks. Start it with that file or with none: an empty one deletes its users.".to_owned(),
+        ),
+        None => {}
+    }
+    format!("Restored node {}. Start it with: {options}\n{}", backup.id(), notes.join("\n"))
+}

@@ -1,0 +1,96 @@
+//! `--verify`: whether backups are intact, what they hold, and whether they cover their cluster.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::manifest::{Manifest, Role};
+use super::{INVALID, Terminal, VALID, files, say, shown};
+use crate::bus::NodesConf;
+use crate::types::{NodeId, PolicyRow, counted};
+
+/// A backup that was verified.
+pub(super) struct Backup {
+    pub(super) manifest: Manifest,
+    pub(super) nodes_name: String,
+    pub(super) nodes: NodesConf,
+}
+
+impl Backup {
+    /// Verifies the backup in a directory and prints what it holds.
+    pub(super) fn open(dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<Backup> {
+        let manifest = Manifest::read(dir).map_err(io::Error::other)?;
+        manifest.files.iter().try_for_each(|entry| entry.check(dir)).map_err(io::Error::other)?;
+        let incomplete = || io::Error::other(format!("{} is incomplete: it was made without the node table", shown(dir)));
+        let nodes_name = manifest.file(Role::Nodes).ok_or_else(incomplete)?.to_owned();
+        let nodes = read_nodes(&dir.join(&nodes_name))?;
+        let age = files::now().since(manifest.created).0 / 1000;
+        say(terminal, &format!("{}: made {age} s ago\n{}", shown(dir), summary(&nodes)))?;
+        match files::read(&dir.join(&manifest.aof_name), terminal)? {
+            Some(report) if report.is_valid() => say(terminal, &report.summary().join("\n"))?,
+            Some(report) => return Err(io::Error::other(report.text())),
+            None => return Err(io::Error::other(format!("{} has no append-only file", shown(dir)))),
+        }
+        Ok(Backup { manifest, nodes_name, nodes })
+    }
+
+    pub(super) fn id(&self) -> NodeId {
+        self.nodes.myself().expect("a node table that was parsed names its owner").id
+    }
+}
+
+pub(super) fn read_nodes(path: &Path) -> io::Result<NodesConf> {
+    NodesConf::parse(&std::fs::read(path)?).map_err(|error| io::Error::other(format!("{}: {error}", shown(path))))
+}
+
+/// What a node table holds, in one line.
+pub(super) fn summary(nodes: &NodesConf) -> String {
+    let rows = || nodes.policies.iter().filter(|row| row.value.is_some());
+    let count = |is: fn(&PolicyRow) -> bool| rows().filter(|row| is(row)).count();
+    let is_policy = |row: &PolicyRow| {
+        !["pause", "cron", "bind/", "acl-user", "purged"].iter().any(|other| row.field.starts_with(other.as_bytes()))
+    };
+    format!(
+        "node {} of a cluster of {}: {}, {}, {}, {}, {}",
+        nodes.myself().map_or(String::new(), |myself| myself.id.to_string()),
+        nodes.nodes.len(),
+        counted(count(is_policy), "policy field", "policy fields"),
+        counted(count(|row| *row.field == *b"pause" && row.value.as_deref() != Some(b"none")), "pause", "pauses"),
+        counted(count(|row| *row.field == *b"cron"), "schedule", "schedules"),
+        counted(count(|row| row.field.starts_with(b"bind/")), "binding", "bindings"),
+        counted(count(|row| row.is_of_user() && row.stamp.is_some()), "user", "users"),
+    )
+}
+
+/// Verifies each backup. Several backups must also be those of one cluster, each node once.
+pub(super) fn verify(dirs: &[PathBuf], terminal: &mut Terminal<'_>) -> io::Result<u8> {
+    let (mut backups, mut problems) = (Vec::new(), Vec::new());
+    for dir in dirs {
+        match Backup::open(dir, terminal) {
+            Ok(backup) => backups.push(backup),
+            Err(error) => problems.push(error.to_string()),
+        }
+    }
+    if dirs.len() > 1 && problems.is_empty() {
+        problems = gaps(&backups);
+    }
+    for problem in &problems {
+        say(terminal, &format!("ERROR: {problem}"))?;
+    }
+    say(terminal, if problems.is_empty() { "Backup is valid" } else { "Backup is not valid" })?;
+    Ok(if problems.is_empty() { VALID } else { INVALID })
+}
+
+/// Why backups are not those of exactly one cluster.
+fn gaps(backups: &[Backup]) -> Vec<String> {
+    let members = |backup: &Backup| backup.nodes.nodes.iter().map(|line| line.id).collect::<BTreeSet<_>>();
+    let first = members(&backups[0]);
+    let all: BTreeSet<NodeId> = backups.iter().flat_map(members).collect();
+    let problem = |id: NodeId| match backups.iter().filter(|backup| backup.id() == id).count() {
+        0 => Some(format!("node {id} is a member, but its backup is not among these")),
+        1 if first.contains(&id) => None,
+        1 => Some(format!("node {id} is not in the cluster of node {}", backups[0].id())),
+        count => Some(format!("node {id} has {count} backups among these")),
+    };
+    all.into_iter().filter_map(problem).collect()
+}

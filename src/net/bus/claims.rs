@@ -1,0 +1,233 @@
+//! Refuses a second process that claims the ID of a live member, such as a backup that was restored beside its original.
+//!
+//! The process that answers at a member's known address owns its ID. A link that another node opens is held until that is
+//! settled, and the engine sees none of its messages meanwhile:
+//!
+//! | at the known address                                          | the link is |
+//! |---------------------------------------------------------------|-------------|
+//! | the same process answers                                      | accepted    |
+//! | nobody answers, or another node does: the member has moved    | accepted    |
+//! | another process answers a PING that was sent after the claim  | refused     |
+//!
+//! A refused process stays refused, so that it cannot take over while the original restarts. This guards against mistakes;
+//! `cluster-secret` guards against attacks.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+
+use super::Bus;
+use super::link::{Link, Side};
+use crate::admin::Cut;
+use crate::bus::{Header, InstanceId, LinkNote, Message};
+use crate::engine::LinkId;
+use crate::net::log_limit::Said;
+use crate::net::server::Server;
+use crate::types::{Millis, NodeId, UnixMillis};
+
+/// How long a claim waits for a connection to the known address.
+const CONNECT_TIMEOUT: Millis = Millis(2000);
+/// How often held links are reviewed while nothing happens.
+const REVIEW_INTERVAL: Millis = Millis(50);
+/// How many refused processes are remembered.
+const MAX_REFUSED: usize = 256;
+
+/// What tells one process from another with the same node ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Process {
+    Instance(InstanceId),
+    /// Earlier releases send no instance ID, only the address that they announce.
+    Announced(Option<IpAddr>, u16),
+}
+
+/// The sender of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sender {
+    node: NodeId,
+    process: Process,
+}
+
+impl Sender {
+    pub(super) fn of(header: &Header, frame: &[u8]) -> Sender {
+        let process = InstanceId::of(frame).map_or(Process::Announced(header.ip, header.port), Process::Instance);
+        Sender { node: header.sender, process }
+    }
+}
+
+/// Who is at the other end of a link.
+#[derive(Debug, Default)]
+pub(super) struct Identity {
+    /// On an own link, who sent the last PONG. On a peer's link, whose claim was accepted.
+    sender: Option<Sender>,
+    /// PINGs and MEETs sent on an own link, and how many of them were answered.
+    pings: u64,
+    pongs: u64,
+    held: Option<Box<Claim>>,
+}
+
+impl Identity {
+    /// Whether frames in the name of this node are heard on a peer's link.
+    pub(super) fn is(&self, node: &NodeId) -> bool {
+        self.sender.as_ref().is_some_and(|sender| sender.node == *node)
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.held.is_some()
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        self.sender.is_some()
+    }
+
+    pub(super) fn count_ping(&mut self) {
+        self.pings += 1;
+    }
+
+    pub(super) fn take_pong(&mut self, sender: Sender) {
+        self.sender = Some(sender);
+        self.pongs = self.pings.min(self.pongs + 1);
+    }
+}
+
+/// The first frame of a link that is held.
+#[derive(Debug)]
+struct Claim {
+    sender: Sender,
+    since: UnixMillis,
+    /// The link on which the known address was pinged since, and the number of that PING.
+    probe: Option<(LinkId, u64)>,
+    frame: Vec<u8>,
+}
+
+/// The claims that are open, and those that were refused.
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    held: Vec<u32>,
+    reviewed_at: UnixMillis,
+    refused: VecDeque<Sender>,
+}
+
+impl Claims {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        (!self.held.is_empty()).then(|| self.reviewed_at + REVIEW_INTERVAL)
+    }
+}
+
+enum Verdict {
+    Accept,
+    Refuse,
+    Wait,
+    /// Ping the known address on the link in this slot, and wait.
+    Probe(u32),
+}
+
+impl Bus {
+    fn judge(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
+        let Some((address, is_unreachable)) = self.members.address(&claim.sender.node) else { return Verdict::Accept };
+        let own = self.links.iter().filter(|(_, link)| matches!(link.side, Side::Own { .. }) && link.address() == address);
+        let own = own.max_by_key(|(_, link)| (link.identity.is_known(), link.is_up()));
+        let answer = own.and_then(|(_, link)| link.identity.sender);
+        if answer == Some(claim.sender) {
+            return Verdict::Accept;
+        }
+        if self.claims.refused.contains(&claim.sender) {
+            return Verdict::Refuse;
+        }
+        let own = own.filter(|(_, link)| link.is_up());
+        // A connected process that is silent may just be busy.
+        let timeout = if own.is_some() { CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2)) } else { CONNECT_TIMEOUT };
+        let wait = |verdict| if now.since(claim.since) < timeout { verdict } else { Verdict::Accept };
+        match (own, answer) {
+            (None, _) if is_unreachable => Verdict::Accept,
+            (None, _) | (_, None) => wait(Verdict::Wait),
+            (_, Some(answer)) if answer.node != claim.sender.node => Verdict::Accept,
+            (Some((slot, link)), Some(_)) => match claim.probe.filter(|(id, _)| link.own_id() == Some(*id)) {
+                Some((_, number)) if link.identity.pongs >= number => Verdict::Refuse,
+                Some(_) => wait(Verdict::Wait),
+                None => wait(Verdict::Probe(slot)),
+            },
+        }
+    }
+}
+
+impl Server {
+    /// Judges the first frame in a node's name on a peer's link. False if the link is held or closed.
+    #[cold]
+    pub(super) fn take_claim(&mut self, slot: u32, header: &Header, frame: &[u8]) -> bool {
+        let claim = Claim { sender: Sender::of(header, frame), since: self.now, probe: None, frame: Vec::new() };
+        let verdict = self.bus.judge(&claim, self.now, self.config.cluster_node_timeout);
+        let Some(link) = self.bus.links.get_mut(slot) else { return false };
+        match verdict {
+            Verdict::Accept => link.identity.sender = Some(claim.sender),
+            Verdict::Refuse => self.refuse_claim(slot, claim.sender),
+            Verdict::Wait | Verdict::Probe(_) => {
+                link.identity.held = Some(Box::new(Claim { frame: frame.to_vec(), ..claim }));
+                self.bus.claims.held.push(slot);
+                // The other node may be holding this node's link in turn, until it has an answer.
+                self.send_heartbeat(slot, &Message::Pong { gossip: Vec::new() });
+            }
+        }
+        matches!(verdict, Verdict::Accept)
+    }
+
+    /// Decides the claims of held links, as far as that is possible by now.
+    pub(super) fn review_claims(&mut self) {
+        self.bus.claims.reviewed_at = self.now;
+        for slot in std::mem::take(&mut self.bus.claims.held) {
+            let Some(mut claim) = self.bus.links.get_mut(slot).and_then(|link| link.identity.held.take()) else { continue };
+            match self.bus.judge(&claim, self.now, self.config.cluster_node_timeout) {
+                Verdict::Accept => self.accept_claim(slot, &claim),
+                Verdict::Refuse => self.refuse_claim(slot, claim.sender),
+                verdict => {
+                    if let Verdict::Probe(own) = verdict {
+                        self.send_heartbeat(own, &Message::Ping { gossip: Vec::new() });
+                        claim.probe = self.bus.links.get(own).and_then(|link| Some((link.own_id()?, link.identity.pings)));
+                    }
+                    self.bus.links.get_mut(slot).expect("only another link was used").identity.held = Some(claim);
+                    self.bus.claims.held.push(slot);
+                }
+            }
+        }
+    }
+
+    fn send_heartbeat(&mut self, slot: u32, message: &Message<'_>) {
+        let by = super::Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
+        self.bus.send_on(slot, &self.engine.header(), message, by);
+    }
+
+    fn accept_claim(&mut self, slot: u32, claim: &Claim) {
+        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        link.identity.sender = Some(claim.sender);
+        link.last_input = self.now;
+        let via = link.via();
+        self.deliver_frame(slot, via, &claim.frame);
+        self.bus.mark_resume(slot);
+    }
+
+    fn refuse_claim(&mut self, slot: u32, sender: Sender) {
+        let refused = &mut self.bus.claims.refused;
+        if matches!(sender.process, Process::Instance(_)) && !refused.contains(&sender) {
+            refused.push_front(sender);
+            refused.truncate(MAX_REFUSED);
+        }
+        self.bus.traffic.count_cut(Cut::Distrusted);
+        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        link.output.push_note(&self.engine.header(), LinkNote::DuplicateId);
+        if let Some(unsaid) = self.bus.log.due(Said::DuplicateId, self.now) {
+            tracing::warn!(
+                node = %sender.node, from = %link.address().ip(), unsaid,
+                "refusing a second process with the ID of a live node; is a copy of its nodes.conf in use?"
+            );
+        }
+        self.bus.write(slot, self.poll.registry());
+        self.bus.lose(slot, self.poll.registry(), "claims the ID of a live node");
+    }
+}
+
+impl Link {
+    fn own_id(&self) -> Option<LinkId> {
+        match self.side {
+            Side::Own { id, .. } => Some(id),
+            Side::Peer { .. } => None,
+        }
+    }
+}
