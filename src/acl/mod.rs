@@ -8,6 +8,7 @@
 
 mod category;
 mod command_set;
+mod redis;
 mod rules;
 mod stored;
 #[cfg(test)]
@@ -20,6 +21,7 @@ mod users;
 pub(crate) use category::names_in;
 pub use category::{CATEGORIES, commands_of};
 pub(crate) use command_set::Form;
+pub(crate) use touch::schedule_of;
 pub use touch::{Need, Right, needs, shell_needs};
 pub(crate) use upgrade::migrate_file_users;
 pub use user::{Denied, User};

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use super::category::members;
 use super::command_set::{CommandSet, Form};
+use super::redis::is_only_in_redis;
 use super::touch::Right;
 use super::user::{PasswordHash, QueueRule, User, hash};
 use crate::command::{COMMANDS, CommandSpec};
@@ -158,6 +159,9 @@ pub(super) fn one_word(bytes: &[u8]) -> Result<&[u8], String> {
 }
 
 fn commands_named(name: &[u8]) -> Result<CommandSet, &'static str> {
+    if is_only_in_redis(name) {
+        return Ok(CommandSet::NONE);
+    }
     if let Some(category) = name.strip_prefix(b"@") {
         return members(category).ok_or("there is no such category; see ACL CAT");
     }

@@ -3,7 +3,8 @@
 use super::command_set::Form;
 use crate::command::{ShellCommand, lookup};
 use crate::engine::{
-    Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, ReplayJobs, Request, TopicRequest,
+    CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, ReplayJobs, Request,
+    TopicRequest,
 };
 use crate::types::{Args, JobId};
 
@@ -91,8 +92,14 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Order { search, .. } => {
             see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
         }
-        // A schedule is known by its name, to all; pieces go through all queues.
-        Request::Cron(_) | Request::AskPiece(_) => see(Need::AllQueues),
+        Request::Cron(cron) => {
+            if let CronRequest::Set { schedule, .. } = &**cron {
+                see(Need::Queue(schedule.queue(), Right::Write));
+            }
+            // Queue patterns apply to the names of schedules too, so tenants cannot take each other's names.
+            schedule_of(cron).into_iter().for_each(|(name, right)| see(Need::Queue(name, right)));
+        }
+        Request::AskPiece(_) => see(Need::AllQueues),
         // The cursor of this scan is made of the name of a queue.
         Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         Request::Hello => {}
@@ -100,10 +107,24 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     }
 }
 
-fn needs_of_qconf<'a>(request: &QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
+/// The schedule that a request names, and the right that it needs to its name and to its present queue.
+pub(crate) fn schedule_of<'a>(request: &CronRequest<'a>) -> Option<(&'a [u8], Right)> {
+    match request {
+        CronRequest::List => None,
+        CronRequest::Get { name } => Some((name, Right::Read)),
+        CronRequest::Set { name, .. }
+        | CronRequest::Del { name }
+        | CronRequest::Pause { name }
+        | CronRequest::Resume { name }
+        | CronRequest::Run { name } => Some((name, Right::Both)),
+    }
+}
+
+fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let of_tenant = |field: &PolicyField| PolicyField::OF_TENANTS.contains(field).then_some(Need::Operator);
     match request {
-        QConf::List => see(Need::Queue(b"*", Right::Read)),
+        // The shell filters the reply.
+        QConf::List => {}
         QConf::Get { queue, .. } => see(Need::Queue(queue, Right::Read)),
         QConf::Del { queue, fields } => {
             see(Need::Queue(queue, Right::Both));
@@ -111,9 +132,10 @@ fn needs_of_qconf<'a>(request: &QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
         }
         QConf::Set { queue, values } => {
             see(Need::Queue(queue, Right::Both));
-            // Jobs that are given up go to the queue that this field names.
-            if values.iter().any(|(field, _)| *field == PolicyField::DeadQueue) {
-                see(Need::AllQueues);
+            for (_, target) in values.iter().filter(|(field, _)| *field == PolicyField::DeadQueue) {
+                if **target != *b"default" {
+                    see(Need::Queue(target, Right::Write));
+                }
             }
             values.iter().filter_map(|(field, _)| of_tenant(field)).for_each(see);
         }
@@ -127,9 +149,9 @@ fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut(Need<'a>))
             see(Need::Queue(topic, Right::Both));
             see(Need::Queue(queue, Right::Write));
         }
-        TopicRequest::List { topic } => {
-            see(topic.map_or(Need::AllQueues, |topic| Need::Queue(topic, Right::Both)));
-        }
+        TopicRequest::List { topic: Some(topic) } => see(Need::Queue(topic, Right::Both)),
+        // The shell filters the reply.
+        TopicRequest::List { topic: None } => {}
     }
 }
 
@@ -137,7 +159,7 @@ fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut(Need<'a>))
 fn moved_into<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
     match what {
         MoveJobs::Start { to: Some(to), .. } => Some(Need::Queue(to, Right::Write)),
-        // Each goes back to where it came from, wherever that was.
+        // Each goes back to where it came from. The shell narrows this to the queues whose dead letters go there.
         MoveJobs::Start { to: None, .. } => Some(Need::AllQueues),
         MoveJobs::State | MoveJobs::Stop => None,
     }

@@ -40,9 +40,20 @@ mod tests {
     #[test]
     fn the_instance_shares_the_address_field_with_the_address_and_the_mark() {
         let instance = InstanceId(NonZeroU64::MAX);
-        for (ip, fits) in [("255.255.255.255", true), ("1111:2222:3333:4444:5555::6666", true), ("1111:2222:3333:4444:5555:6::777", false)] {
+        for (ip, fits) in [
+            ("255.255.255.255", true),
+            ("1111:2222:3333:4444:5555::6666", true),
+            ("1111:2222:3333:4444:5555:6::777", false),
+        ] {
             let (sender, ip) = (NodeId::from_bytes([1; 20]), ip.parse().ok());
-            let header = Header { sender, ip, port: 1, bus_port: None, leaving: false, features: Some(Features::OURS) };
+            let header = Header {
+                sender,
+                ip,
+                port: 1,
+                bus_port: None,
+                leaving: false,
+                features: Some(Features::OURS),
+            };
             let mut writer = FrameWriter::new();
             writer.set_features(header.features);
             writer.set_instance(instance);

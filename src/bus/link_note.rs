@@ -33,7 +33,9 @@ impl<'a> LinkNote<'a> {
 
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         match self {
-            LinkNote::Hostname(name) => put_with_length(kind::HOSTNAME, out, |out| out.extend_from_slice(name)),
+            LinkNote::Hostname(name) => {
+                put_with_length(kind::HOSTNAME, out, |out| out.extend_from_slice(name))
+            }
             LinkNote::DuplicateId => put_with_length(kind::DUPLICATEID, out, |_| {}),
         }
     }

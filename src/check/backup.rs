@@ -40,7 +40,9 @@ impl Locations {
         if let Some(path) = &self.config {
             let start_dir = std::env::current_dir()?;
             let parsed = config::parse([start_dir.join(path).into()], &start_dir, &mut config::read_source);
-            let Invocation::Run(startup) = parsed.map_err(io::Error::other)? else { unreachable!("a path is no option") };
+            let Invocation::Run(startup) = parsed.map_err(io::Error::other)? else {
+                unreachable!("a path is no option")
+            };
             let config = startup.config;
             if aof.is_none() && !config.appendonly {
                 return Err(io::Error::other(format!(
@@ -81,12 +83,18 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
         Err(missing) => return say(terminal, &format!("ERROR: {missing}")).map(|()| INVALID),
     };
     for (role, path) in others {
-        let file = File::open(&path).map_err(|error| io::Error::other(format!("{}: {error}", shown(&path))))?;
+        let file =
+            File::open(&path).map_err(|error| io::Error::other(format!("{}: {error}", shown(&path))))?;
         // Scripts for earlier releases copy the node table themselves, perhaps beforehand.
         let target = to.join(split(&path).1);
         if target.exists() {
-            if std::fs::read(&target)? != std::fs::read(&path)? || target.canonicalize()? == path.canonicalize()? {
-                return Err(io::Error::other(format!("{} exists already; name an empty directory", shown(&target))));
+            if std::fs::read(&target)? != std::fs::read(&path)?
+                || target.canonicalize()? == path.canonicalize()?
+            {
+                return Err(io::Error::other(format!(
+                    "{} exists already; name an empty directory",
+                    shown(&target)
+                )));
             }
             std::fs::remove_file(target)?;
         }
@@ -102,7 +110,8 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
         None => say(terminal, NO_NODE_TABLE)?,
     }
     let outcome = verify(&to.join(&name), to, terminal)?;
-    let files = sources.iter().map(|(role, (name, ..))| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
+    let files =
+        sources.iter().map(|(role, (name, ..))| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
     Manifest { created, aof_name: name, files }.write(to).map(|()| outcome)
 }
 

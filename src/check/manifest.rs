@@ -53,7 +53,9 @@ impl Entry {
     pub(super) fn check(&self, dir: &Path) -> Result<(), String> {
         match Entry::of(dir, self.role, &self.name) {
             Ok(found) if found == *self => Ok(()),
-            Ok(found) if found.bytes != self.bytes => Err(format!("has {} bytes instead of {}", found.bytes, self.bytes)),
+            Ok(found) if found.bytes != self.bytes => {
+                Err(format!("has {} bytes instead of {}", found.bytes, self.bytes))
+            }
             Ok(_) => Err("has another checksum".to_owned()),
             Err(error) => Err(format!("cannot be read: {error}")),
         }
@@ -100,20 +102,31 @@ impl Manifest {
         let text = std::fs::read(&path).and_then(|bytes| Ok(text::decode(&bytes)?)).map_err(|error| {
             format!("{}: {error}; this is no backup, an unfinished one, or one from 0.2.0 or before, whose files are copied by hand", shown(&path))
         })?;
-        let value: Value = serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", shown(&path)))?;
+        let value: Value =
+            serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", shown(&path)))?;
         if value["format"].as_u64().is_some_and(|format| format > FORMAT) {
-            return Err(format!("{} is of a later version; use the disque-check-aof of that version", shown(&path)));
+            return Err(format!(
+                "{} is of a later version; use the disque-check-aof of that version",
+                shown(&path)
+            ));
         }
         Manifest::parse(&value).ok_or_else(|| format!("{} is damaged", shown(&path)))
     }
 
     fn parse(value: &Value) -> Option<Manifest> {
         let files = value["files"].as_array()?.iter().map(Entry::parse).collect::<Option<_>>()?;
-        Some(Manifest { created: UnixMillis(value["created_ms"].as_u64()?), aof_name: file_name(&value["appendfilename"])?, files })
+        Some(Manifest {
+            created: UnixMillis(value["created_ms"].as_u64()?),
+            aof_name: file_name(&value["appendfilename"])?,
+            files,
+        })
     }
 }
 
 /// A name without a directory, so that a restore writes only into its target.
 fn file_name(value: &Value) -> Option<String> {
-    value.as_str().filter(|name| Path::new(name).file_name().is_some_and(|file| file == *name)).map(str::to_owned)
+    value
+        .as_str()
+        .filter(|name| Path::new(name).file_name().is_some_and(|file| file == *name))
+        .map(str::to_owned)
 }

@@ -60,7 +60,9 @@ fn act(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
         Action::Help(text) => say(terminal, text).map(|()| VALID),
         Action::Backup { output, locations } => backup::backup(locations, output, terminal),
         Action::VerifyBackups(dirs) => verify::verify(dirs, terminal),
-        Action::Restore { backup, separate } => restore::restore(backup, &options.file, separate.as_deref(), terminal),
+        Action::Restore { backup, separate } => {
+            restore::restore(backup, &options.file, separate.as_deref(), terminal)
+        }
         Action::ToRc1 { output } => convert::to_rc1(&options.file, output, terminal),
         Action::FromRc1 { output } => convert::from_rc1(&options.file, output, terminal),
         Action::Verify if files::is_single(&options.file) && options::is_rc1(&options.file)? => {

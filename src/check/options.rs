@@ -61,7 +61,9 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
         match argument.to_str() {
             Some("--fix") => options.fix = true,
             Some("--json") => options.json = true,
-            Some("--backup") => options.action = Action::Backup { output: output()?, locations: Locations::default() },
+            Some("--backup") => {
+                options.action = Action::Backup { output: output()?, locations: Locations::default() }
+            }
             Some("--config") => locations.config = Some(output()?),
             Some("--nodes") => locations.nodes = Some(output()?),
             Some("--aclfile") => locations.acl = Some(output()?),
@@ -116,9 +118,13 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
 
 fn cluster_name(word: &Path) -> Result<String, String> {
     let is_name = |name: &&str| {
-        name.starts_with(char::is_alphanumeric) && name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter))
+        name.starts_with(char::is_alphanumeric)
+            && name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter))
     };
-    let name = word.to_str().filter(is_name).ok_or("--separate takes a name of letters, digits, '-', '_' and '.'")?;
+    let name = word
+        .to_str()
+        .filter(is_name)
+        .ok_or("--separate takes a name of letters, digits, '-', '_' and '.'")?;
     Ok(name.to_owned())
 }
 

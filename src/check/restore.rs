@@ -20,12 +20,21 @@ use crate::disk::OsFiles;
 const STAGING: &str = "restore.tmp";
 
 /// Verifies a backup and restores it into `to`; with `separate`, as a node of a new cluster with that name.
-pub(super) fn restore(from: &Path, to: &Path, separate: Option<&str>, terminal: &mut Terminal<'_>) -> io::Result<u8> {
+pub(super) fn restore(
+    from: &Path,
+    to: &Path,
+    separate: Option<&str>,
+    terminal: &mut Terminal<'_>,
+) -> io::Result<u8> {
     let backup = Backup::open(from, terminal)?;
     let name_file = shown(&cluster_name_file(Path::new(&backup.nodes_name)));
     let cluster_name = separate.map(|name| format!("{EXCLUSIVE_NAME_PREFIX}{name}"));
-    if cluster_name.is_some() && fs::read_to_string(from.join(&name_file)).ok().as_deref().map(str::trim) == cluster_name.as_deref() {
-        return Err(io::Error::other("the backup is of a cluster with this name; choose another one for --separate"));
+    if cluster_name.is_some()
+        && fs::read_to_string(from.join(&name_file)).ok().as_deref().map(str::trim) == cluster_name.as_deref()
+    {
+        return Err(io::Error::other(
+            "the backup is of a cluster with this name; choose another one for --separate",
+        ));
     }
     fs::create_dir_all(to)?;
     check_unused(from, to, &backup, &name_file)?;
@@ -51,9 +60,16 @@ fn check_unused(from: &Path, to: &Path, backup: &Backup, name_file: &str) -> io:
     let mut used = Names::new(&backup.manifest.aof_name).all(&listed);
     let is_same = |name: &str| fs::read(from.join(name)).ok() == fs::read(to.join(name)).ok();
     let acl = backup.manifest.file(Role::Acl).filter(|name| !is_same(name));
-    used.extend(listed.into_iter().filter(|name| *name == backup.nodes_name || name == name_file || acl == Some(name)));
+    used.extend(
+        listed
+            .into_iter()
+            .filter(|name| *name == backup.nodes_name || name == name_file || acl == Some(name)),
+    );
     match used.first() {
-        Some(name) => Err(io::Error::other(format!("{} already has {name}; restore into an empty directory", shown(to)))),
+        Some(name) => Err(io::Error::other(format!(
+            "{} already has {name}; restore into an empty directory",
+            shown(to)
+        ))),
         None => Ok(()),
     }
 }
@@ -101,7 +117,10 @@ fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
             "It belongs to the separate cluster {name}. Restore the other nodes with the same name, and connect them with \
              cluster-seeds or disque --cluster create before you start workers."
         ),
-        None => "It rejoins its cluster, so the original node must be stopped. For a copy, use --separate NAME.".to_owned(),
+        None => {
+            "It rejoins its cluster, so the original node must be stopped. For a copy, use --separate NAME."
+                .to_owned()
+        }
     }];
     match backup.manifest.file(Role::Acl) {
         Some(name) => options += &format!(" --aclfile {name}"),

@@ -21,7 +21,8 @@ impl Backup {
     pub(super) fn open(dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<Backup> {
         let manifest = Manifest::read(dir).map_err(io::Error::other)?;
         manifest.files.iter().try_for_each(|entry| entry.check(dir)).map_err(io::Error::other)?;
-        let incomplete = || io::Error::other(format!("{} is incomplete: it was made without the node table", shown(dir)));
+        let incomplete =
+            || io::Error::other(format!("{} is incomplete: it was made without the node table", shown(dir)));
         let nodes_name = manifest.file(Role::Nodes).ok_or_else(incomplete)?.to_owned();
         let nodes = read_nodes(&dir.join(&nodes_name))?;
         let age = files::now().since(manifest.created).0 / 1000;
@@ -40,7 +41,8 @@ impl Backup {
 }
 
 pub(super) fn read_nodes(path: &Path) -> io::Result<NodesConf> {
-    NodesConf::parse(&std::fs::read(path)?).map_err(|error| io::Error::other(format!("{}: {error}", shown(path))))
+    NodesConf::parse(&std::fs::read(path)?)
+        .map_err(|error| io::Error::other(format!("{}: {error}", shown(path))))
 }
 
 /// What a node table holds, in one line.
@@ -48,14 +50,20 @@ pub(super) fn summary(nodes: &NodesConf) -> String {
     let rows = || nodes.policies.iter().filter(|row| row.value.is_some());
     let count = |is: fn(&PolicyRow) -> bool| rows().filter(|row| is(row)).count();
     let is_policy = |row: &PolicyRow| {
-        !["pause", "cron", "bind/", "acl-user", "purged"].iter().any(|other| row.field.starts_with(other.as_bytes()))
+        !["pause", "cron", "bind/", "acl-user", "purged"]
+            .iter()
+            .any(|other| row.field.starts_with(other.as_bytes()))
     };
     format!(
         "node {} of a cluster of {}: {}, {}, {}, {}, {}",
         nodes.myself().map_or(String::new(), |myself| myself.id.to_string()),
         nodes.nodes.len(),
         counted(count(is_policy), "policy field", "policy fields"),
-        counted(count(|row| *row.field == *b"pause" && row.value.as_deref() != Some(b"none")), "pause", "pauses"),
+        counted(
+            count(|row| *row.field == *b"pause" && row.value.as_deref() != Some(b"none")),
+            "pause",
+            "pauses"
+        ),
         counted(count(|row| *row.field == *b"cron"), "schedule", "schedules"),
         counted(count(|row| row.field.starts_with(b"bind/")), "binding", "bindings"),
         counted(count(|row| row.is_of_user() && row.stamp.is_some()), "user", "users"),

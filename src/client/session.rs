@@ -93,7 +93,11 @@ impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ConnectError::Unreachable { address, reason } => {
-                writeln!(f, "Could not connect to disque at {address}: {reason}")?;
+                writeln!(
+                    f,
+                    "Could not connect to disque at {address}: {}",
+                    crate::types::tls_advice::explained(reason)
+                )?;
                 match address {
                     Address::Unix(path) => write!(f, "{START} --unixsocket {}", path.display()),
                     Address::Tcp { host, port } if is_local(host) => write!(f, "{START} --port {port}"),

@@ -124,7 +124,8 @@ impl Trust {
         let verifier = SeedNameVerifier::new(self.roots()?, Trust::provider(), &self.seed_names)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let Some((certificate, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
-        let key_read = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, error))?;
+        let key_read =
+            PrivateKeyDer::from_pem_slice(&pem_text(key)?).map_err(|error| unusable(key, error))?;
         builder.with_client_auth_cert(certificates(certificate)?, key_read).map_err(io::Error::other)
     }
 
@@ -145,8 +146,13 @@ impl Trust {
 }
 
 fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let read = CertificateDer::pem_slice_iter(&pem_text(path)?).collect::<Result<Vec<_>, _>>();
     read.map_err(|error| unusable(path, error))
+}
+
+fn pem_text(path: &Path) -> io::Result<Vec<u8>> {
+    let text = std::fs::read(path).and_then(|bytes| Ok(crate::types::text::normalize_pem(&bytes)?));
+    text.map_err(|error| unusable(path, error))
 }
 
 fn unusable(path: &Path, error: impl std::fmt::Display) -> io::Error {

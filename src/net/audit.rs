@@ -89,5 +89,9 @@ fn is_change(spec: &CommandSpec, args: &Args<'_>) -> bool {
     if WITH_WORDS.contains(&spec.name) {
         return !is(args.at(1), &READING);
     }
+    if spec.name == "enqueue" {
+        // With IDs it is part of a producer's routine: it commits prepared jobs.
+        return args.get(1).is_some_and(|word| is(word, &["in"]));
+    }
     ALWAYS.contains(&spec.name) && !(args.len() == 3 && is(args.at(2), &["state"]))
 }

@@ -7,7 +7,7 @@ use super::stream::Stream;
 use crate::acl::User;
 use crate::command::CommandSpec;
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
-use crate::engine::{HelloNode, ClientId, Effects, HandedJob, JobDetails, JobRow, Reply};
+use crate::engine::{ClientId, Effects, HandedJob, HelloNode, JobDetails, JobRow, Reply};
 use crate::resp::{Output, Value, write};
 use crate::types::{NodeId, UnixMillis};
 
@@ -196,8 +196,11 @@ impl Clients {
         port: u16,
     ) {
         self.answer(id, acting, |client| {
-            let context = ReplyContext { protocol: client.protocol, local_ip: client.stream.local_ip(), port };
-            move |output: &mut Output| reply::hello(me, nodes, hostname, &context).encode(context.protocol, output.bytes_mut())
+            let context =
+                ReplyContext { protocol: client.protocol, local_ip: client.stream.local_ip(), port };
+            move |output: &mut Output| {
+                reply::hello(me, nodes, hostname, &context).encode(context.protocol, output.bytes_mut())
+            }
         });
     }
 

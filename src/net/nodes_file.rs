@@ -110,7 +110,9 @@ impl NodesFile {
 pub(super) fn take_cluster_name(config: &mut Configuration) -> Result<(), String> {
     let path = cluster_name_file(&config.path_of(config.cluster_config_file.path()));
     let name = match fs::read(&path).and_then(|bytes| Ok(text::decode(&bytes)?)) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(()),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(());
+        }
         name => name.map_err(|error| format!("{}: {error}", path.display()))?,
     };
     let name = name.trim_ascii();

@@ -7,10 +7,11 @@ use super::client::Closing;
 use super::dispatch::Waiting;
 use super::server::Server;
 use super::sight;
-use crate::acl::{self, Denied, LogEntry, Need, User};
+use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::reply::refusal_text;
 use crate::command::{CommandError, CommandSpec};
-use crate::engine::Request;
+use crate::engine::{PolicyField, Request};
+use crate::types::extras::PREPARED;
 use crate::types::{Args, JobId, Span};
 
 /// What becomes of a command of a connection that may not do everything.
@@ -65,10 +66,12 @@ impl Server {
                 Ok(request) => request,
                 Err(text) => return self.refuse(slot, &text),
             };
+        self.listing = sight::listing(&request).filter(|_| is_restricted);
         self.ask_engine(
             slot,
             if waiting == Waiting::Forbidden { super::dispatch::without_waiting(request) } else { request },
         );
+        self.listing = None;
     }
 
     /// What the engine may hear of a request, or the error that answers it.
@@ -100,10 +103,43 @@ impl Server {
         let mut outcome = Ok(());
         acl::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
-                outcome = user.may(need, queue_of);
+                outcome =
+                    user.may(need, queue_of).or_else(|denied| self.reconsider(user, request, need, denied));
             }
         });
-        outcome
+        outcome?;
+        let Request::Cron(cron) = request else { return Ok(()) };
+        let present = acl::schedule_of(cron)
+            .and_then(|(name, right)| Some((self.engine.queue_of_schedule(name)?, right)));
+        present.map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), queue_of))
+    }
+
+    /// Grants a need that was denied if the state of the node shows that a smaller right is enough.
+    fn reconsider(
+        &self,
+        user: &User,
+        request: &Request<'_>,
+        need: Need<'_>,
+        denied: Denied,
+    ) -> Result<(), Denied> {
+        let may_write = |queue: &[u8]| user.may(Need::Queue(queue, Right::Write), |_| None).is_ok();
+        let is_enough = match (request, need) {
+            // Committing a prepared job completes adding it.
+            (Request::Enqueue { .. }, Need::Job(id, _)) => self.engine.job(&id).is_some_and(|job| {
+                job.extras.get(PREPARED).is_some() && job.queue.is_some_and(|queue| may_write(&queue))
+            }),
+            // Dead letters go back to the queues that send theirs to this one.
+            (Request::Move { from, .. }, Need::AllQueues) => {
+                let policies = self.engine.nodes_conf().policies;
+                let mut senders = policies.iter().filter(|row| {
+                    *row.field == *PolicyField::DeadQueue.name().as_bytes()
+                        && row.value.as_deref() == Some(from)
+                });
+                from.strip_suffix(b".dead").is_none_or(may_write) && senders.all(|row| may_write(&row.queue))
+            }
+            _ => false,
+        };
+        if is_enough { Ok(()) } else { Err(denied) }
     }
 
     fn deny_request(&mut self, slot: u32, user: &User, denied: Denied) -> CommandError {

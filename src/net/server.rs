@@ -30,7 +30,7 @@ use super::sight;
 use super::signals::{Signal, Signals};
 use super::tls::Acceptor;
 use super::tokens::{self, Source};
-use crate::acl::Users;
+use crate::acl::{Right, Users};
 use crate::command::CommandTable;
 use crate::config::Configuration;
 use crate::engine::{Control, Effect, Effects, Engine, Input, Reply};
@@ -59,6 +59,8 @@ pub(crate) struct Server {
     pub(super) users: Users,
     /// Which of the engine's versions of the users these are.
     pub(super) users_version: u64,
+    /// Set while the engine answers a list for a user with limited rights; see [`sight::listing`].
+    pub(super) listing: Option<Right>,
     /// Where `audit-log` goes.
     pub(super) audit: Option<File>,
     /// What encrypted connections share, if they are served.
@@ -160,6 +162,7 @@ impl Server {
             guard: Guard::new(&parts.config),
             users: Users::default(),
             users_version: 0,
+            listing: None,
             audit: None,
             tls: parts.tls,
             certificates: Certificates::default(),
@@ -434,9 +437,23 @@ impl Server {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
                 }
                 (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
-                    let own = Some(self.config.cluster_announce_hostname.as_str()).filter(|name| !name.is_empty());
+                    let own =
+                        Some(self.config.cluster_announce_hostname.as_str()).filter(|name| !name.is_empty());
                     let hostname = |id: &NodeId| if id == me { own } else { self.bus.members.hostname(id) };
-                    self.clients.reply_hello(*client, (me, nodes), &hostname, acting, self.config.client_port());
+                    self.clients.reply_hello(
+                        *client,
+                        (me, nodes),
+                        &hostname,
+                        acting,
+                        self.config.client_port(),
+                    );
+                }
+                (Effect::Reply { client, reply: Reply::Words(rows) }, _)
+                    if let Some(right) = self.listing =>
+                {
+                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
+                    let reply = sight::narrowed_rows(rows, user, right);
+                    self.clients.reply(*client, &reply, &self.effects, acting, self.config.client_port());
                 }
                 (Effect::Reply { client, reply }, _) if sight::may_tell_of_others(reply) => {
                     let user = self.clients.user(*client).unwrap_or(self.users.default_user());

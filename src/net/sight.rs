@@ -3,8 +3,8 @@
 //! The engine knows no rights. So the shell takes jobs out of requests if it cannot tell whose they are, and takes out of replies
 //! what belongs to others. An ID proves no right: that of a job with a key follows from queue and key.
 
-use crate::acl::User;
-use crate::engine::{Engine, JobEnd, OnceAdded, Refusal, Reply, Request};
+use crate::acl::{Need, Right, User};
+use crate::engine::{Engine, JobEnd, OnceAdded, QConf, Refusal, Reply, Request, TopicRequest};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
 
@@ -35,12 +35,32 @@ pub(super) fn without_unknown_jobs<'a>(
     Ok(request)
 }
 
+/// For a request that lists rows of all queues: the right to the queue in its first word that a row needs.
+pub(super) fn listing(request: &Request<'_>) -> Option<Right> {
+    match request {
+        Request::QConf(QConf::List) => Some(Right::Read),
+        Request::Topic(topic) if matches!(*topic, TopicRequest::List { topic: None }) => Some(Right::Both),
+        _ => None,
+    }
+}
+
+/// The rows of such a list that the user may see.
+pub(super) fn narrowed_rows(rows: &[Vec<Vec<u8>>], user: &User, right: Right) -> Reply {
+    Reply::Words(those(rows, |row| {
+        row.first().is_some_and(|queue| user.may(Need::Queue(queue, right), |_| None).is_ok())
+    }))
+}
+
 /// Whether a reply may tell of queues that its request did not name.
 #[inline]
 pub(super) fn may_tell_of_others(reply: &Reply) -> bool {
     matches!(
         reply,
-        Reply::QueueScan { .. } | Reply::JobScan { .. } | Reply::JobScanAll { .. } | Reply::Ends(_)
+        Reply::QueueScan { .. }
+            | Reply::JobScan { .. }
+            | Reply::JobScanAll { .. }
+            | Reply::Ends(_)
+            | Reply::Schedules(_)
     )
 }
 
@@ -59,6 +79,9 @@ pub(super) fn narrowed(reply: &Reply, user: &User, engine: &Engine) -> Option<Re
         Reply::JobScanAll { cursor, jobs } => {
             Reply::JobScanAll { cursor: *cursor, jobs: those(jobs, |job| sees(&job.id)) }
         }
+        Reply::Schedules(all) => Reply::Schedules(those(all, |one| {
+            user.may_read(&one.name) && user.may_read(one.schedule.queue())
+        })),
         Reply::Ends(ends) => Reply::Ends(ends.iter().map(|(id, end)| (*id, end_for(user, end))).collect()),
         _ => return None,
     })

@@ -92,7 +92,13 @@ impl TlsStream {
     pub(crate) fn new(socket: TcpStream, acceptor: &Rc<Acceptor>) -> io::Result<TlsStream> {
         let config = Arc::clone(&acceptor.config.borrow());
         let tls = Tunnel::new(ServerConnection::new(config).map_err(io::Error::other)?);
-        Ok(TlsStream { peer: socket.peer_addr().ok(), socket, tls, acceptor: Rc::clone(acceptor), slot: u32::MAX })
+        Ok(TlsStream {
+            peer: socket.peer_addr().ok(),
+            socket,
+            tls,
+            acceptor: Rc::clone(acceptor),
+            slot: u32::MAX,
+        })
     }
 
     /// Whether something that was written waits for the socket.

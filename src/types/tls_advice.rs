@@ -8,10 +8,19 @@ pub(crate) const CA_AS_OWN_CERTIFICATE: &str = "a CA certificate (basicConstrain
 /// Parts of error texts, and their causes. The library exposes most of these errors only as text.
 const CAUSES: [(&str, &str); 8] = [
     ("CaUsedAsEndEntity", CA_AS_OWN_CERTIFICATE),
-    ("UnsupportedCertVersion", "the peer's certificate is X.509 version 1; issue it with extensions, as version 3"),
-    ("UnsupportedSignatureAlgorithm", "a certificate in the peer's chain has an unsupported key or hash, such as P-521 or SHA-1"),
+    (
+        "UnsupportedCertVersion",
+        "the peer's certificate is X.509 version 1; issue it with extensions, as version 3",
+    ),
+    (
+        "UnsupportedSignatureAlgorithm",
+        "a certificate in the peer's chain has an unsupported key or hash, such as P-521 or SHA-1",
+    ),
     ("NoSignatureSchemesInCommon", "the peer has an unsupported kind of key, such as P-521"),
-    ("UnknownIssuer", "the peer's certificate is not from a trusted CA, or an intermediate certificate is missing"),
+    (
+        "UnknownIssuer",
+        "the peer's certificate is not from a trusted CA, or an intermediate certificate is missing",
+    ),
     ("UnknownCA", "the peer does not trust the CA of our certificate"),
     ("sent no certificates", "a client certificate is required; see tls-auth-clients"),
     ("InvalidContentType", "the peer does not use TLS on this port"),

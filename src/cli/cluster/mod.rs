@@ -20,7 +20,7 @@ use clap::ValueEnum;
 
 use super::Exit;
 use crate::client::connection::Address;
-use crate::client::session::Target;
+use crate::client::session::{Target, Trust};
 use crate::client::url::{ServerUrl, without_secrets};
 pub(super) use node::{Node, all as all_nodes, short};
 
@@ -168,9 +168,20 @@ impl Cluster {
         self.open(address)
     }
 
+    /// The node at an address that the user gave.
     pub(super) fn open(&self, address: Address) -> Result<Node, Fault> {
+        let tls = self.target.tls.clone().map(|trust| trust.with_seeds([&self.target.address, &address]));
+        self.open_with(address, tls)
+    }
+
+    /// The node at an address that another node gave. If that is an IP address, its certificate may name the other's seed.
+    fn open_from(&self, other: &Node, address: Address) -> Result<Node, Fault> {
+        self.open_with(address, other.trust.clone())
+    }
+
+    fn open_with(&self, address: Address, tls: Option<Trust>) -> Result<Node, Fault> {
         let timeout = Some(self.target.timeout.unwrap_or(REPLY_TIMEOUT));
-        Node::open(Target { address, timeout, ..self.target.clone() })
+        Node::open(Target { address, timeout, tls, ..self.target.clone() })
     }
 
     fn patience(&self) -> Duration {

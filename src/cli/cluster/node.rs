@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{Cluster, Fault, REPLY_TIMEOUT};
 use crate::client::connection::Address;
-use crate::client::session::{ConnectError, Session, Target};
+use crate::client::session::{ConnectError, Session, Target, Trust};
 use crate::resp::Reply;
 
 /// How far the port for other nodes usually is from the one for clients.
@@ -14,6 +14,8 @@ const BUS_PORT_OFFSET: u64 = 10_000;
 /// A node that is connected, as of its last look.
 pub(in crate::cli) struct Node {
     session: Session,
+    /// Whom it was trusted by, including the names that the user gave on the way to it.
+    pub(super) trust: Option<Trust>,
     pub(in crate::cli) id: String,
     /// All rows of its table, its own included.
     pub(in crate::cli) members: Vec<Member>,
@@ -52,6 +54,8 @@ impl Announced {
 pub(in crate::cli) struct Member {
     pub(in crate::cli) id: String,
     pub(in crate::cli) address: String,
+    /// Its `cluster-announce-hostname`.
+    pub(in crate::cli) hostname: Option<String>,
     pub(in crate::cli) flags: Vec<String>,
     pub(in crate::cli) connected: bool,
 }
@@ -65,7 +69,7 @@ impl Member {
     pub(in crate::cli) fn dial(&self) -> Option<Address> {
         let (host, port) = self.address.rsplit_once(':')?;
         let port = port.parse().ok().filter(|port| *port > 0)?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let host = self.hostname.as_deref().unwrap_or(host.trim_start_matches('[').trim_end_matches(']'));
         (!host.is_empty()).then(|| Address::Tcp { host: host.to_string(), port })
     }
 }
@@ -85,6 +89,7 @@ pub(super) fn removal(address: &Address, id: &str) -> String {
 
 impl Node {
     pub(super) fn open(target: Target) -> Result<Node, Fault> {
+        let trust = target.tls.clone();
         let mut session = Session::new(target);
         session.connect(None).map_err(|error| match error {
             ConnectError::Unreachable { .. } => Fault::Unreachable(error.to_string()),
@@ -92,6 +97,7 @@ impl Node {
         })?;
         let mut node = Node {
             session,
+            trust,
             id: String::new(),
             members: Vec::new(),
             info: String::new(),
@@ -106,8 +112,22 @@ impl Node {
     pub(in crate::cli) fn look(&mut self) -> Result<(), Fault> {
         self.id = self.text(&["CLUSTER", "MYID"])?;
         self.members = self.text(&["CLUSTER", "NODES"])?.lines().filter_map(member).collect();
+        self.take_hostnames();
         self.info = self.text(&["INFO"])?;
         Ok(())
+    }
+
+    /// Adds the host names that HELLO gives to the members. Without the right to HELLO, they keep their addresses.
+    fn take_hostnames(&mut self) {
+        let Ok(hello) = self.ask(&["HELLO"]) else { return };
+        for row in hello.elements().unwrap_or_default().iter().filter_map(Reply::elements) {
+            let word = |at: usize| std::str::from_utf8(row.get(at)?.bytes()?).ok();
+            if let Some(member) = self.members.iter_mut().find(|member| word(0) == Some(&member.id)) {
+                member.hostname = word(1)
+                    .filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err())
+                    .map(str::to_owned);
+            }
+        }
     }
 
     /// Where it was reached.
@@ -271,7 +291,7 @@ pub(super) fn all_of(cluster: &Cluster, mut nodes: Vec<Node>) -> (Vec<Node>, Vec
             if known || missing.iter().any(|(other, _)| other.id == member.id) {
                 continue;
             }
-            match member.dial().map(|address| cluster.open(address)) {
+            match member.dial().map(|address| cluster.open_from(&nodes[next], address)) {
                 Some(Ok(node)) if node.id == member.id => nodes.push(node),
                 Some(Ok(node)) => {
                     let reason = format!("at its address answers {}", short(&node.id));
@@ -301,6 +321,7 @@ fn member(line: &str) -> Option<Member> {
     Some(Member {
         id: id.to_string(),
         address: address.to_string(),
+        hostname: None,
         flags: flags.split(',').filter(|flag| *flag != "noflags").map(str::to_string).collect(),
         connected: link == "connected",
     })

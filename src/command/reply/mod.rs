@@ -188,7 +188,12 @@ fn scan_head(cursor: u64, len: usize, out: &mut Vec<u8>) {
 }
 
 /// Every node has exactly four elements, all of them bulk strings: libraries check it.
-pub(crate) fn hello<'a>(me: &NodeId, nodes: &[HelloNode], hostname: &dyn Fn(&NodeId) -> Option<&'a str>, ctx: &ReplyContext) -> Value {
+pub(crate) fn hello<'a>(
+    me: &NodeId,
+    nodes: &[HelloNode],
+    hostname: &dyn Fn(&NodeId) -> Option<&'a str>,
+    ctx: &ReplyContext,
+) -> Value {
     let mut items = vec![Value::Int(1), node_id(me)];
     items.extend(nodes.iter().map(|node| {
         // Where this node is, the client knows best. Another one without an address is nowhere.

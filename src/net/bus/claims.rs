@@ -48,7 +48,8 @@ pub(super) struct Sender {
 
 impl Sender {
     pub(super) fn of(header: &Header, frame: &[u8]) -> Sender {
-        let process = InstanceId::of(frame).map_or(Process::Announced(header.ip, header.port), Process::Instance);
+        let process =
+            InstanceId::of(frame).map_or(Process::Announced(header.ip, header.port), Process::Instance);
         Sender { node: header.sender, process }
     }
 }
@@ -122,8 +123,13 @@ enum Verdict {
 
 impl Bus {
     fn judge(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
-        let Some((address, is_unreachable)) = self.members.address(&claim.sender.node) else { return Verdict::Accept };
-        let own = self.links.iter().filter(|(_, link)| matches!(link.side, Side::Own { .. }) && link.address() == address);
+        let Some((address, is_unreachable)) = self.members.address(&claim.sender.node) else {
+            return Verdict::Accept;
+        };
+        let own = self
+            .links
+            .iter()
+            .filter(|(_, link)| matches!(link.side, Side::Own { .. }) && link.address() == address);
         let own = own.max_by_key(|(_, link)| (link.identity.is_known(), link.is_up()));
         let answer = own.and_then(|(_, link)| link.identity.sender);
         if answer == Some(claim.sender) {
@@ -134,7 +140,8 @@ impl Bus {
         }
         let own = own.filter(|(_, link)| link.is_up());
         // A connected process that is silent may just be busy.
-        let timeout = if own.is_some() { CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2)) } else { CONNECT_TIMEOUT };
+        let timeout =
+            if own.is_some() { CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2)) } else { CONNECT_TIMEOUT };
         let wait = |verdict| if now.since(claim.since) < timeout { verdict } else { Verdict::Accept };
         match (own, answer) {
             (None, _) if is_unreachable => Verdict::Accept,
@@ -153,7 +160,8 @@ impl Server {
     /// Judges the first frame in a node's name on a peer's link. False if the link is held or closed.
     #[cold]
     pub(super) fn take_claim(&mut self, slot: u32, header: &Header, frame: &[u8]) -> bool {
-        let claim = Claim { sender: Sender::of(header, frame), since: self.now, probe: None, frame: Vec::new() };
+        let claim =
+            Claim { sender: Sender::of(header, frame), since: self.now, probe: None, frame: Vec::new() };
         let verdict = self.bus.judge(&claim, self.now, self.config.cluster_node_timeout);
         let Some(link) = self.bus.links.get_mut(slot) else { return false };
         match verdict {
@@ -173,16 +181,24 @@ impl Server {
     pub(super) fn review_claims(&mut self) {
         self.bus.claims.reviewed_at = self.now;
         for slot in std::mem::take(&mut self.bus.claims.held) {
-            let Some(mut claim) = self.bus.links.get_mut(slot).and_then(|link| link.identity.held.take()) else { continue };
+            let Some(mut claim) = self.bus.links.get_mut(slot).and_then(|link| link.identity.held.take())
+            else {
+                continue;
+            };
             match self.bus.judge(&claim, self.now, self.config.cluster_node_timeout) {
                 Verdict::Accept => self.accept_claim(slot, &claim),
                 Verdict::Refuse => self.refuse_claim(slot, claim.sender),
                 verdict => {
                     if let Verdict::Probe(own) = verdict {
                         self.send_heartbeat(own, &Message::Ping { gossip: Vec::new() });
-                        claim.probe = self.bus.links.get(own).and_then(|link| Some((link.own_id()?, link.identity.pings)));
+                        claim.probe = self
+                            .bus
+                            .links
+                            .get(own)
+                            .and_then(|link| Some((link.own_id()?, link.identity.pings)));
                     }
-                    self.bus.links.get_mut(slot).expect("only another link was used").identity.held = Some(claim);
+                    self.bus.links.get_mut(slot).expect("only another link was used").identity.held =
+                        Some(claim);
                     self.bus.claims.held.push(slot);
                 }
             }

@@ -137,7 +137,9 @@ impl Bus {
             traffic: BusTraffic::default(),
             seal: None,
             mark: None,
-            instance: InstanceId(NonZeroU64::MIN | SysRng.try_next_u64().expect("the system gave random bytes before")),
+            instance: InstanceId(
+                NonZeroU64::MIN | SysRng.try_next_u64().expect("the system gave random bytes before"),
+            ),
             members: Members::default(),
             claims: Claims::default(),
             tls: None,

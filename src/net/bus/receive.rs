@@ -196,7 +196,9 @@ impl Server {
     fn take_note(&mut self, slot: u32, note: LinkNote<'_>) {
         let Some(link) = self.bus.links.get_mut(slot) else { return };
         match note {
-            LinkNote::Hostname(name) => Hostname::new(name).unwrap_or_default().as_str().clone_into(&mut link.hostname),
+            LinkNote::Hostname(name) => {
+                Hostname::new(name).unwrap_or_default().as_str().clone_into(&mut link.hostname)
+            }
             LinkNote::DuplicateId => {
                 if let Some(unsaid) = self.bus.log.due(Said::RefusedAsDuplicate, self.now) {
                     tracing::error!(

@@ -91,7 +91,9 @@ impl Bus {
             Message::Ping { .. } | Message::Meet { .. } => link.identity.count_ping(),
             Message::Pong { .. } => {
                 let hostname = by.config.cluster_announce_hostname.as_str();
-                if link.hostname != hostname && link.output.push_note(header, LinkNote::Hostname(hostname.as_bytes())) {
+                if link.hostname != hostname
+                    && link.output.push_note(header, LinkNote::Hostname(hostname.as_bytes()))
+                {
                     hostname.clone_into(&mut link.hostname);
                 }
             }

@@ -24,17 +24,27 @@ pub(super) struct Chain {
 
 impl Chain {
     pub(super) fn parse(chain: &[CertificateDer<'_>]) -> Chain {
-        Chain { certificates: chain.iter().take(2).map_while(|der| CertificateInner::from_der(der).ok()).collect() }
+        Chain {
+            certificates: chain
+                .iter()
+                .take(2)
+                .map_while(|der| CertificateInner::from_der(der).ok())
+                .collect(),
+        }
     }
 
     /// When the first of the certificates expires.
     pub(super) fn expiry(&self) -> Option<UnixMillis> {
-        self.certificates.iter().map(|certificate| millis(certificate.tbs_certificate().validity().not_after)).min()
+        self.certificates
+            .iter()
+            .map(|certificate| millis(certificate.tbs_certificate().validity().not_after))
+            .min()
     }
 
     /// Refuses a chain that is expired or not yet valid.
     pub(super) fn check_validity(&self, now: UnixMillis) -> Result<(), String> {
-        for (certificate, what) in self.certificates.iter().zip(["certificate", "certificate of the issuer"]) {
+        for (certificate, what) in self.certificates.iter().zip(["certificate", "certificate of the issuer"])
+        {
             let validity = certificate.tbs_certificate().validity();
             if millis(validity.not_after) < now {
                 return Err(format!("the {what} expired at {}", validity.not_after));
@@ -48,7 +58,9 @@ impl Chain {
 
     /// Refuses a certificate that this server cannot use at all.
     pub(super) fn check_support(&self) -> Result<(), String> {
-        let Some(own) = self.certificates.first().map(CertificateInner::tbs_certificate) else { return Ok(()) };
+        let Some(own) = self.certificates.first().map(CertificateInner::tbs_certificate) else {
+            return Ok(());
+        };
         if own.version() != Version::V3 {
             return Err("the certificate is X.509 version 1, and TLS needs version 3; issue it with a subjectAltName \
                         extension (openssl x509 -req -extfile FILE)"

@@ -72,7 +72,11 @@ impl Server {
         let (mut http, mut links, mut loaded) = (None, None, None);
         if self.tls.is_some() || config.tls_http || config.tls_cluster != TlsCluster::No {
             let (own, read) = self.certificates.read(config)?;
-            let clients = self.tls.is_some().then(|| for_clients_as(config, &own, config.tls_auth_clients)).transpose()?;
+            let clients = self
+                .tls
+                .is_some()
+                .then(|| for_clients_as(config, &own, config.tls_auth_clients))
+                .transpose()?;
             http = config.tls_http.then(|| for_http(config, &own)).transpose()?;
             links = (config.tls_cluster != TlsCluster::No).then(|| for_links(config, &own)).transpose()?;
             loaded = Some(read);
@@ -111,7 +115,11 @@ pub(super) fn for_clients(config: &Configuration, auth: TlsAuthClients) -> Resul
     for_clients_as(config, &identity(config)?, auth)
 }
 
-fn for_clients_as(config: &Configuration, own: &Identity, auth: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
+fn for_clients_as(
+    config: &Configuration,
+    own: &Identity,
+    auth: TlsAuthClients,
+) -> Result<Arc<ServerConfig>, String> {
     let verifier = if auth == TlsAuthClients::No {
         WebPkiClientVerifier::no_client_auth()
     } else {
@@ -141,7 +149,10 @@ fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> 
     let accepting = server_config(config, own, verifier.clone())?;
     let opening = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&versions(config));
     let opening = opening.and_then(|opening| {
-        opening.dangerous().with_custom_certificate_verifier(verifier).with_client_auth_cert(own.0.clone(), own.1.clone_key())
+        opening
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_client_auth_cert(own.0.clone(), own.1.clone_key())
     });
     let mut opening = opening.map_err(|error| error.to_string())?;
     // Links are few and live long: each one shows its certificates.
@@ -158,7 +169,10 @@ fn identity(config: &Configuration) -> Result<Identity, String> {
     let path = file(config, "tls-key-file", &config.tls_key_file)?;
     let key = pem::private_key("tls-key-file", &path)?;
     if provider().key_provider.load_private_key(key.clone_key()).is_err() {
-        return Err(format!("tls-key-file {}: this kind of key is not supported; {SUPPORTED_KEYS}", path.display()));
+        return Err(format!(
+            "tls-key-file {}: this kind of key is not supported; {SUPPORTED_KEYS}",
+            path.display()
+        ));
     }
     Ok((chain, key))
 }

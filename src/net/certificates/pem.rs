@@ -20,7 +20,9 @@ pub(super) fn private_key(name: &str, path: &Path) -> Result<PrivateKeyDer<'stat
         _ if String::from_utf8_lossy(text).contains("ENCRYPTED") => {
             Err("the key has a password; remove it with: openssl pkey -in FILE -out NEW".to_owned())
         }
-        Err(pem::Error::NoItemsFound) => Err("it has no private key in PEM format without a password".to_owned()),
+        Err(pem::Error::NoItemsFound) => {
+            Err("it has no private key in PEM format without a password".to_owned())
+        }
         key => key.map_err(|error| error.to_string()),
     })
 }

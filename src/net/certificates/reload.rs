@@ -35,7 +35,8 @@ impl Server {
     /// When the TLS files are checked next; `None` if they are not watched.
     pub(in crate::net) fn next_certificate_check(&self) -> Option<UnixMillis> {
         let interval = self.config.tls_reload_interval.millis();
-        (self.certificates.loaded.is_some() && interval > Millis(0)).then(|| self.certificates.watch.checked_at + interval)
+        (self.certificates.loaded.is_some() && interval > Millis(0))
+            .then(|| self.certificates.watch.checked_at + interval)
     }
 
     /// Reloads the TLS files if a check is due and they have changed.

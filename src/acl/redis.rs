@@ -1,0 +1,54 @@
+//! Names in rules written for Redis that stand for nothing here, such as `-@scripting` and `-flushall`.
+//!
+//! They are accepted and have no effect. Any other unknown name is an error, since a misspelled `-shutdown` must not pass.
+
+const NAMES: &str = "\
+    @keyspace @string @list @set @sortedset @hash @bitmap @hyperloglog @geo @stream @pubsub @scripting \
+    @json @search @timeseries @bloom @cuckoo @cms @topk @tdigest \
+    flushall flushdb swapdb keys scan dbsize randomkey save bgsave lastsave migrate restore restore-asking dump sort sort_ro \
+    replicaof slaveof replconf sync psync role failover wait waitaof asking module memory object lolwut pfdebug pfselftest \
+    eval eval_ro evalsha evalsha_ro script function fcall fcall_ro \
+    publish spublish subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe pubsub \
+    get set mget mset del unlink exists expire pexpire ttl pttl type rename renamenx \
+    client|unblock client|caching client|getredir client|trackinginfo client|help \
+    cluster|slots cluster|shards cluster|keyslot cluster|replicas cluster|slaves cluster|failover cluster|links \
+    command|getkeys command|getkeysandflags command|help config|help latency|histogram latency|help slowlog|help";
+
+/// Whether a category, command or subcommand exists only in Redis.
+pub(super) fn is_only_in_redis(name: &[u8]) -> bool {
+    let command = name.split(|byte| *byte == b'|').next().unwrap_or_default();
+    NAMES
+        .split(' ')
+        .any(|known| [name, command].iter().any(|name| known.as_bytes().eq_ignore_ascii_case(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::acl::Users;
+    use crate::acl::category::members;
+    use crate::acl::command_set::Form;
+
+    #[test]
+    fn none_of_the_names_exists_here() {
+        for name in NAMES.split(' ').map(str::as_bytes) {
+            assert!(
+                Form::named(name).is_none() && name.strip_prefix(b"@").and_then(members).is_none(),
+                "{name:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn rules_for_redis_change_nothing_and_typos_are_refused() {
+        let rules = |line: &str| {
+            let mut users = Users::default();
+            users.set(b"u", line.split(' ').map(str::as_bytes)).map(|()| users.file())
+        };
+        assert_eq!(rules("+@all -@scripting -FLUSHALL -script|flush -client|unblock"), rules("+@all"));
+        assert_eq!(rules("+@pubsub +cluster|slots +client|setname"), rules("+client|setname"));
+        for typo in ["-@admn", "-shutdwn", "-debug|sleep"] {
+            assert!(rules(typo).is_err(), "{typo}");
+        }
+    }
+}
