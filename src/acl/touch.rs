@@ -92,19 +92,21 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Order { search, .. } => {
             see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
         }
-        Request::Cron(cron) => {
-            if let CronRequest::Set { schedule, .. } = &**cron {
-                see(Need::Queue(schedule.queue(), Right::Write));
-            }
-            // Queue patterns apply to the names of schedules too, so tenants cannot take each other's names.
-            schedule_of(cron).into_iter().for_each(|(name, right)| see(Need::Queue(name, right)));
-        }
+        Request::Cron(cron) => needs_of_cron(cron, see),
         Request::AskPiece(_) => see(Need::AllQueues),
         // The cursor of this scan is made of the name of a queue.
         Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
         Request::Hello => {}
         Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
     }
+}
+
+fn needs_of_cron<'a>(request: &'a CronRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
+    if let CronRequest::Set { schedule, .. } = request {
+        see(Need::Queue(schedule.queue(), Right::Write));
+    }
+    // Queue patterns apply to the names of schedules too, so tenants cannot take each other's names.
+    schedule_of(request).into_iter().for_each(|(name, right)| see(Need::Queue(name, right)));
 }
 
 /// The schedule that a request names, and the right that it needs to its name and to its present queue.

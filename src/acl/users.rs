@@ -169,6 +169,9 @@ impl Users {
             };
             outcome.map_err(|why| format!("line {number}: {why}"))?;
         }
+        if defined_at.is_empty() {
+            warnings.push("it defines no user, so it does not restrict the default user".to_owned());
+        }
         self.users = loaded.users;
         Ok(warnings)
     }

@@ -100,7 +100,7 @@ impl Manifest {
     pub(super) fn read(dir: &Path) -> Result<Manifest, String> {
         let path = dir.join(MANIFEST);
         let text = std::fs::read(&path).and_then(|bytes| Ok(text::decode(&bytes)?)).map_err(|error| {
-            format!("{}: {error}; this is no backup, an unfinished one, or one from 0.2.0 or before, whose files are copied by hand", shown(&path))
+            format!("{}: {error}; this is no backup, an unfinished one, or one of an older version, whose files are copied by hand", shown(&path))
         })?;
         let value: Value =
             serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", shown(&path)))?;

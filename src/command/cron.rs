@@ -49,7 +49,8 @@ pub(super) const CRON: CommandSpec = CommandSpec {
 };
 
 const WHEN: ArgDoc =
-    ArgDoc::required("schedule", ArgType::Text, "a cron expression, such as \"0 9 * * mon-fri\" or @daily").optional();
+    ArgDoc::required("schedule", ArgType::Text, "a cron expression, such as \"0 9 * * mon-fri\" or @daily")
+        .optional();
 
 const MISSED: &str = "add no job, one job (the default) or all jobs for missed ticks";
 

@@ -4,7 +4,9 @@
 //! what belongs to others. An ID proves no right: that of a job with a key follows from queue and key.
 
 use crate::acl::{Need, Right, User};
-use crate::engine::{Engine, JobEnd, OnceAdded, QConf, Refusal, Reply, Request, TopicRequest};
+use crate::engine::{
+    Engine, JobEnd, OnceAdded, QConf, Refusal, Reply, Request, ScheduleDetails, TopicRequest,
+};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
 
@@ -79,12 +81,15 @@ pub(super) fn narrowed(reply: &Reply, user: &User, engine: &Engine) -> Option<Re
         Reply::JobScanAll { cursor, jobs } => {
             Reply::JobScanAll { cursor: *cursor, jobs: those(jobs, |job| sees(&job.id)) }
         }
-        Reply::Schedules(all) => Reply::Schedules(those(all, |one| {
-            user.may_read(&one.name) && user.may_read(one.schedule.queue())
-        })),
+        Reply::Schedules(all) => Reply::Schedules(those(all, |one| sees_schedule(user, one))),
         Reply::Ends(ends) => Reply::Ends(ends.iter().map(|(id, end)| (*id, end_for(user, end))).collect()),
         _ => return None,
     })
+}
+
+/// Whether a user may read both the name and the queue of a schedule.
+pub(super) fn sees_schedule(user: &User, details: &ScheduleDetails) -> bool {
+    user.may_read(&details.name) && user.may_read(details.schedule.queue())
 }
 
 fn those<T: Clone>(all: &[T], keeps: impl Fn(&T) -> bool) -> Vec<T> {

@@ -160,9 +160,6 @@ fn a_tenant_reaches_its_own_queues_by_every_way_and_no_other_by_any() {
     for command in [
         "QSCAN GLOBAL",
         "JSCAN WHERE a=1",
-        "CRON LIST",
-        "QBINDINGS",
-        "QCONF LIST",
         "QPURGE *",
         "QPURGE m*",
         "QCONF SET m* retry 1m",
@@ -180,6 +177,17 @@ fn a_tenant_reaches_its_own_queues_by_every_way_and_no_other_by_any() {
     ] {
         let reply = tenant.run(command);
         assert!(is_denied(&reply), "{command}: {reply:?}");
+    }
+    for command in [
+        "CRON SET theirs @daily QUEUE theirs BODY x",
+        "QBIND theirs.topic theirs",
+        "QCONF SET theirs retry 1m",
+    ] {
+        assert_eq!(operator.run(command), Value::ok());
+    }
+    for command in ["CRON LIST", "QBINDINGS", "QCONF LIST"] {
+        assert!(all_text(&operator.run(command)).contains("theirs"), "{command}");
+        assert!(!all_text(&tenant.run(command)).contains("theirs"), "{command}");
     }
     // Nor inside a transaction.
     tenant.run("MULTI");

@@ -56,7 +56,7 @@ fn the_page_and_the_metrics_show_nobody_the_queues_of_others() {
         (&format!("/api/jobs?queue=mine.a&find={job}"), 200),
         (&format!("/api/job?id={job}"), 404),
         (&format!("/api/job?id={over}"), 404),
-        ("/api/schedules", 403),
+        ("/api/schedules", 200),
     ] {
         assert!(tells(&http.get_with(path, &bearer("operator")).body), "{path}");
         let answer = http.get_with(path, TENANT);

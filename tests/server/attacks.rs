@@ -108,6 +108,10 @@ fn no_frame_in_the_stolen_name_of_a_member_deletes_a_job() {
     assert!(operator.info("cluster_links_cut_distrusted") >= 2 + 3 * rounds as u64);
     assert_eq!(operator.run("QLEN q"), Value::Int(1));
 
+    let (link, genuine) = sealed(port, SECRET, &header, &delete);
+    last_words(link, &genuine);
+    assert_eq!(operator.run("QLEN q"), Value::Int(1), "a second process is refused while the member is live");
+    drop(member);
     let (mut link, genuine) = sealed(port, SECRET, &header, &delete);
     link.write_all(&genuine).expect("the node reads");
     wait_until("certificate and secret together delete it", || operator.run("QLEN q") == Value::Int(0));

@@ -23,10 +23,11 @@ fn errors_in_files_name_the_line_and_no_password() {
         "masterauth hunter2",
         "requirepass=hunter2",
         "requirepass:hunter2",
-        "requirepass\u{a0}hunter2",
+        "requirepass\u{a0}hunter2\u{a0}hunter2",
+        "requirepass “hunter2”",
         "password \"hunter2",
         "port 1 requirepass hunter2",
-        "port 1\rcluster-secret hunter2",
+        "cluster-secret hunter2\rport 1",
         "cluster-seeds disque://a:hunter2@localhost",
         "rename-command NOSUCH hunter2",
     ];

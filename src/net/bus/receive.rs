@@ -203,7 +203,7 @@ impl Server {
                 if let Some(unsaid) = self.bus.log.due(Said::RefusedAsDuplicate, self.now) {
                     tracing::error!(
                         by = %link.address(), unsaid,
-                        "the cluster refuses this process, since another one has its node ID. To replace that one, stop it \
+                        "the cluster refuses this process, since another one has its node ID; to replace that one, stop it \
                          and restart this one. To run a copy, restore it with disque-check-aof --restore --separate"
                     );
                 }

@@ -113,7 +113,7 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
         "policy": may_view("/api/policy"),
         "topics": may_view("/api/topics"),
         "workers": may_view("/api/workers"),
-        "schedules": may_view("/api/schedules") && caller.check_queue(None).is_ok(),
+        "schedules": may_view("/api/schedules"),
     });
     Ok(overview)
 }

@@ -10,9 +10,8 @@ use crate::types::extras::{ENDED, RESULT};
 
 pub(super) const USAGE: &str = "the body is {\"name\": …, \"action\": \"run\", \"pause\" or \"resume\"}\n";
 
-/// All schedules, with what this node knows of their last jobs.
+/// The schedules that the caller may see, with what this node knows of their last jobs.
 pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> {
-    caller.check_queue(None)?;
     let schedules = app.event_loop.call_loaded(|server| {
         let schedules = server.engine.schedules().into_iter();
         let with_job = schedules.map(|schedule| {
@@ -21,7 +20,9 @@ pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> 
         });
         with_job.collect::<Vec<_>>()
     });
-    let rows: Value = schedules.await?.iter().map(|(schedule, job)| row(schedule, job.as_ref())).collect();
+    let mut schedules = schedules.await?;
+    schedules.retain(|(schedule, _)| crate::net::sight::sees_schedule(&caller.user, schedule));
+    let rows: Value = schedules.iter().map(|(schedule, job)| row(schedule, job.as_ref())).collect();
     Ok(json!({ "schedules": rows }))
 }
 

@@ -64,8 +64,11 @@ impl Socket {
         let is_encrypted = tls.is_some();
         let (transport, has_certificate): (Box<dyn Transport>, bool) = match tls {
             Some(tls) => {
+                let peer = stream.peer_addr().ok();
                 let handshake = TlsAcceptor::from(tls.config).accept(stream);
-                let stream = tokio::time::timeout_at(deadline, handshake).await??;
+                let stream = tokio::time::timeout_at(deadline, handshake).await?;
+                let stream =
+                    stream.inspect_err(|error| crate::net::tls::log_refused_handshake(peer, error))?;
                 let has_certificate = stream.get_ref().1.peer_certificates().is_some();
                 (Box::new(stream), has_certificate)
             }
