@@ -161,6 +161,11 @@ impl Users {
                     {
                         warnings.push(format!("line {number}: {shown} is another user than default"));
                     }
+                    if std::str::from_utf8(line).is_err() {
+                        warnings.push(format!(
+                            "line {number} is not UTF-8, so clients may encode its password differently"
+                        ));
+                    }
                     // Each line tells all about its user.
                     loaded.users.insert(name.to_vec(), Arc::new(User::new(name)));
                     loaded.set(name, words)

@@ -37,6 +37,9 @@ pub(super) fn take(config: &mut Configuration) -> Result<(), String> {
             return Err(format!("{variable} must hold {expected}"));
         }
     }
+    if config.requirepass.bytes().is_some_and(|password| std::str::from_utf8(password).is_err()) {
+        tracing::warn!("requirepass is not UTF-8; clients may encode it differently");
+    }
     read_password(config)
 }
 

@@ -84,9 +84,11 @@ fn commands_on_standard_input_are_read_in_every_variant() {
 #[test]
 fn a_user_defined_twice_is_logged_and_a_secret_from_a_file_cannot_be_set() {
     let dir = Scratch::new();
-    for (name, text) in
-        [("users", "user a on\nuser b on\nuser a off\n"), ("password", "old"), ("secret", "0123456789abcdef")]
-    {
+    for (name, text) in [
+        ("users", &b"user a on\nuser b on >gr\xf6\xdfe\nuser a off\n"[..]),
+        ("password", b"old"),
+        ("secret", b"0123456789abcdef"),
+    ] {
         fs::write(dir.path().join(name), text).unwrap();
     }
     let files = "--aclfile users --requirepass-file password --cluster-secret-file secret --logfile log";
@@ -96,6 +98,7 @@ fn a_user_defined_twice_is_logged_and_a_secret_from_a_file_cannot_be_set() {
             .unwrap()
             .contains("user a is defined twice; line 3 replaces line 1")
     );
+    assert!(fs::read_to_string(dir.path().join("log")).unwrap().contains("line 2 is not UTF-8"));
     let mut client = server.connect();
     assert_eq!(client.run("AUTH old"), Value::ok());
     for (parameter, name) in [("requirepass", "password"), ("cluster-secret", "secret")] {

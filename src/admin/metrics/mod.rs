@@ -85,7 +85,10 @@ pub struct HttpFacts {
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
-    node.chain([tls::EXPIRY]).chain(process).chain(queue::FAMILIES.iter().map(|family| family.metric)).chain([DEAD_LETTER_QUEUE])
+    node.chain([tls::EXPIRY])
+        .chain(process)
+        .chain(queue::FAMILIES.iter().map(|family| family.metric))
+        .chain([DEAD_LETTER_QUEUE])
 }
 
 /// The metrics of the node.
