@@ -75,6 +75,21 @@ tests:
     promql_expr_test:
       - { expr: *firing, eval_time: 35m, exp_samples: [] }
 
+  - name: certificates warn two weeks before they expire, and become critical on the last day
+    interval: 1m
+    input_series:
+      - { series: 'disque_tls_certificate_expiry_timestamp_seconds{instance="in-30-days"}', values: 2592000x10 }
+      - { series: 'disque_tls_certificate_expiry_timestamp_seconds{instance="in-7-days"}', values: 604800x10 }
+      - { series: 'disque_tls_certificate_expiry_timestamp_seconds{instance="in-1-hour"}', values: 3600x10 }
+      - { series: 'disque_tls_certificate_expiry_timestamp_seconds{instance="expired"}', values: 60x10 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="DisqueCertificateExpiresSoon",instance="in-7-days"}', value: 1 }
+          - { labels: '{alertname="DisqueCertificateExpiring",instance="in-1-hour"}', value: 1 }
+          - { labels: '{alertname="DisqueCertificateExpiring",instance="expired"}', value: 1 }
+
   - name: node alerts are silent at first, and fire when everything fails after 20 minutes
     interval: 1m
     input_series:

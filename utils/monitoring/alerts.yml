@@ -173,3 +173,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} closed cluster bus links: {{ $labels.reason }}."
           description: "The log names the peers. Usually another program connects to the bus port, or a peer has stopped reading."
+
+      - alert: DisqueCertificateExpiresSoon
+        expr: disque_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          description: "Renew it, or its issuer's certificate. The server reloads changed files. For short-lived certificates, lower this threshold."
+
+      - alert: DisqueCertificateExpiring
+        expr: disque_tls_certificate_expiry_timestamp_seconds - time() < 86400
+        labels: { severity: critical }
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} has expired or expires within a day."
+          description: "Clients and other nodes refuse an expired certificate. If you have replaced the files, the log says why they were not loaded."
