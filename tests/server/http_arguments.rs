@@ -100,8 +100,10 @@ fn json_may_begin_with_a_byte_order_mark() {
         "an argument is data"
     );
     assert!(http.post("/", JSON, r#"["PING",]"#).body.contains("trailing comma at line 1 column 9"));
-    let utf16 = http.post("/", JSON, "[\0\"\0P\0I\0N\0G\0\"\0]\0");
-    assert!(utf16.code == 400 && utf16.body.contains("UTF-16"), "{}", utf16.body);
+    let padded =
+        |nuls: usize| r#"["PING"]"#.chars().map(|c| format!("{c}{}", "\0".repeat(nuls))).collect::<String>();
+    assert_eq!(http.post("/", JSON, &padded(1)).json()["result"], "PONG", "UTF-16");
+    assert!(http.post("/", JSON, &padded(3)).body.contains("UTF-32"));
 }
 
 #[test]

@@ -195,8 +195,8 @@ fn parse(request: &Request) -> Result<Vec<Command>, String> {
         }
         let text = request.json_text()?;
         let lists: Result<Vec<Vec<&RawValue>>, _> = match format {
-            Format::Single => serde_json::from_slice(text).map(|list| vec![list]),
-            _ => serde_json::from_slice(text),
+            Format::Single => serde_json::from_slice(&text).map(|list| vec![list]),
+            _ => serde_json::from_slice(&text),
         };
         let words = |list: Vec<&RawValue>| list.into_iter().map(word).collect::<Option<Command>>();
         let explain = |error: serde_json::Error| match error.is_data() {

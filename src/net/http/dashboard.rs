@@ -232,7 +232,7 @@ async fn act(
     only(Method::Post, request)?;
     access::check_same_origin(request)?;
     let text = request.json_text().map_err(|why| Response::text(400, why))?;
-    let words = parse(text).ok_or_else(|| Response::text(400, usage))?;
+    let words = parse(&text).ok_or_else(|| Response::text(400, usage))?;
     let command = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
     tracing::info!(command, peer = %caller.peer, "the dashboard runs a command");
     let failed = |(code, why)| Response::text(code, why);

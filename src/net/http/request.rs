@@ -4,7 +4,7 @@ use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
 
-use crate::types::JobId;
+use crate::types::{JobId, text};
 
 pub(super) struct Request {
     head: Parts,
@@ -60,15 +60,9 @@ impl Request {
             .is_some_and(|kind| kind.to_ascii_lowercase().starts_with(b"application/json"))
     }
 
-    /// The body without the byte order mark that Windows tools write. The error names a wrong encoding.
-    pub(super) fn json_text(&self) -> Result<&[u8], &'static str> {
-        match self.body.as_slice() {
-            [0xef, 0xbb, 0xbf, text @ ..] => Ok(text),
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..] => {
-                Err("ERR the body is UTF-16 or UTF-32; send JSON as UTF-8")
-            }
-            text => Ok(text),
-        }
+    /// The body as UTF-8 without a byte order mark. Windows tools write one, or UTF-16.
+    pub(super) fn json_text(&self) -> Result<Vec<u8>, String> {
+        text::decode(&self.body).map_err(|error| format!("ERR cannot read the body: {error}"))
     }
 
     /// The decoded value of a query parameter.
