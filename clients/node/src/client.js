@@ -1,20 +1,30 @@
 // The client: jobs as calls.
 
-import { DisqueError, Refused, ReplyLost, Unsupported } from './errors.js';
-import { ConnectionFailed, Nodes, ask, drop } from './nodes.js';
+import { Cluster } from './cluster.js';
+import { listDeadLetters } from './dead-letters.js';
+import { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } from './errors.js';
+import { end, fields, schedule } from './replies.js';
+import { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } from './words.js';
 
-/** How often a command is sent at most when nodes turn out to be leaving, loading or gone. */
-const SENDINGS = 3;
+// Keys of what the worker shares with the client. They are not exported from the package.
+export const CLUSTER = Symbol('cluster');
+export const STATE = Symbol('state');
+export const ROUTE = Symbol('route');
+
 /** Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes. */
 const LONGEST_WAIT = 30_000;
+/** Longest wait of one WAITJOB, so that `Infinity` works as a timeout. */
+const LONGEST_WAITJOB = 86_400_000;
 
 export class Job {
   #disque;
+  #state;
 
-  constructor(disque, [queue, id, body, ...rest]) {
+  constructor(disque, [queue, id, body, ...rest], node) {
     const told = new Map();
     for (let n = 0; n < rest.length; n += 2) told.set(String(rest[n]), rest[n + 1]);
     this.#disque = disque;
+    this.#state = { node, controller: undefined, released: undefined, onRelease: undefined };
     this.id = String(id);
     this.queue = String(queue);
     this.body = body;
@@ -23,6 +33,14 @@ export class Job {
     this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
     const attributes = (told.get('attributes') ?? []).map(String);
     this.attributes = Object.fromEntries(attributes.flatMap((name, n) => (n % 2 ? [] : [[name, attributes[n + 1]]])));
+  }
+
+  get [STATE]() {
+    return this.#state;
+  }
+
+  get signal() {
+    return (this.#state.controller ??= new AbortController()).signal;
   }
 
   get attempt() {
@@ -38,77 +56,62 @@ export class Job {
   }
 
   ack() {
-    return this.#disque.complete(this.id, undefined, { token: this.token });
+    return this.#release('ack', () => this.#disque.complete(this.id, undefined, this.#options()));
   }
 
   nack(options) {
-    return this.#disque.nack(this.id, { token: this.token, ...options });
+    return this.#release('nack', () => this.#disque.nack(this.id, { ...this.#options(), ...options }));
   }
 
   working(options) {
-    return this.#disque.working(this.id, options);
+    return this.#disque.working(this.id, { ...this.#options(), ...options });
+  }
+
+  #options() {
+    return { token: this.token, [ROUTE]: { prefer: this.#state.node } };
+  }
+
+  /** Tells the worker, if there is one, that the handler settles the job itself. */
+  async #release(how, send) {
+    this.#state.released = how;
+    this.#state.onRelease?.();
+    try {
+      return await send();
+    } catch (error) {
+      if (how === 'ack') this.#state.released = undefined;
+      throw error;
+    }
   }
 }
 
 export class Disque {
-  #nodes;
-  #replyTimeout;
+  #cluster;
   /** Options that the servers turned out not to know. */
   #lacking = new Set();
 
   constructor(nodes = 'localhost:7711', options = {}) {
-    const { connectTimeout = 3000, replyTimeout = 5000, rounds = 6, refresh = 10_000 } = options;
-    this.#replyTimeout = replyTimeout;
-    this.#nodes = new Nodes(nodes, { connectTimeout, replyTimeout, rounds, refresh });
+    this.#cluster = new Cluster(nodes, options);
   }
 
-  /**
-   * Sends a command that may itself take `patience` ms. It goes to another node if this one is leaving or still loads, for then
-   * nothing was done. If the connection is lost, only what may be repeated is.
-   */
-  async #send(words, { patience = 0, repeatable = false, signal } = {}) {
-    for (let sending = 1; ; sending++) {
-      signal?.throwIfAborted();
-      const link = await this.#nodes.take();
-      try {
-        const reply = await ask(link, words, this.#replyTimeout + patience, signal);
-        this.#nodes.giveBack(link);
-        return reply;
-      } catch (error) {
-        const elsewhere = error instanceof Refused && ['LEAVING', 'LOADING'].includes(error.code);
-        if (error instanceof Refused && !elsewhere) {
-          this.#nodes.giveBack(link);
-          throw error;
-        }
-        drop(link);
-        const mayRepeat = sending < SENDINGS && (elsewhere || (repeatable && error instanceof ConnectionFailed));
-        if (mayRepeat) continue;
-        if (!(error instanceof ConnectionFailed)) throw error;
-        const hint = words[0] === 'ADDJOB' ? 'the job may have been added or not' : 'it may have been done or not';
-        const { host, port } = link.address;
-        throw new ReplyLost(`the connection to ${host}:${port} was lost during ${words[0]}: ${error.message}; ${hint}`);
-      }
-    }
+  get [CLUSTER]() {
+    return this.#cluster;
+  }
+
+  #send(words, options) {
+    return this.#cluster.send(words, options);
+  }
+
+  /** For idempotent commands that may wait for other nodes or the disk. */
+  #administer(...words) {
+    return this.#send(words, { lane: 'pipeline', repeatable: true });
   }
 
   async add(queue, body, options = {}) {
-    const { timeout = 5000, delay, retry, ttl, replicate, maxLength, asynchronous, sync, attributes = {} } = options;
-    const { key, window, replace, keep, priority, group } = options;
+    const { timeout = 5000, key } = options;
     // The second one with a key finds the first.
-    const sending = { patience: timeout, repeatable: key !== undefined };
-    const words = ['ADDJOB', queue, typeof body === 'string' || Buffer.isBuffer(body) ? body : JSON.stringify(body), timeout];
-    for (const [name, ms] of Object.entries({ DELAY: delay, RETRY: retry, TTL: ttl, WINDOW: window, KEEP: keep })) {
-      if (ms !== undefined) words.push(name, duration(ms));
-    }
-    if (replicate !== undefined) words.push('REPLICATE', replicate);
-    if (maxLength !== undefined) words.push('MAXLEN', maxLength);
-    if (key !== undefined) words.push('DEDUP', key);
-    if (priority !== undefined) words.push('PRIORITY', priority);
-    if (group !== undefined) words.push('GROUP', group);
-    if (replace) words.push('REPLACE');
-    if (asynchronous) words.push('ASYNC');
-    if (sync) words.push('SYNC');
-    const extras = Object.entries(attributes).flatMap(([name, value]) => ['ATTR', name, value]);
+    const sending = { lane: 'pipeline', patience: timeout, repeatable: key !== undefined };
+    const words = ['ADDJOB', queue, encodeBody(body), timeout, ...jobOptions(options)];
+    const extras = attributeOptions(options);
     if (extras.length > 0 && !this.#lacking.has('ATTR')) {
       try {
         return String(await this.#send([...words, ...extras], sending));
@@ -123,25 +126,60 @@ export class Disque {
     return String(await this.#send(words, sending));
   }
 
+  async addMany(queue, bodies, options = {}) {
+    if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
+    const encoded = [...bodies].map(encodeBody);
+    if (encoded.length === 0) return [];
+    const { timeout = 5000 } = options;
+    const words = ['ADDJOBS', queue, timeout, ...jobOptions(options), ...attributeOptions(options), 'BODIES', ...encoded];
+    return (await this.#send(words, { lane: 'pipeline', patience: timeout })).map(String);
+  }
+
+  async prepared(queue, body, transaction, { prepared = 30_000, ...options } = {}) {
+    if (typeof transaction !== 'function') throw new TypeError('the third argument must be the function that runs the transaction');
+    // The job of another transaction must not be cancelled, and ENQUEUE ends any delay.
+    const conflict = ['key', 'delay', 'at'].find((name) => options[name] !== undefined);
+    if (conflict) throw new TypeError(`the option ${conflict} cannot be combined with prepared()`);
+    const id = await this.add(queue, body, { ...options, prepared });
+    let result;
+    try {
+      result = await transaction(id);
+    } catch (error) {
+      // The caller needs the transaction's error. If this fails too, the status check resolves the job.
+      await this.cancel(id).catch(() => {});
+      throw error;
+    }
+    try {
+      await this.enqueue(id);
+    } catch (cause) {
+      throw new CommitUnconfirmed(id, result, cause);
+    }
+    return result;
+  }
+
   async fetch(queues, { count = 1, timeout = 5000, lease, signal } = {}) {
     const names = [queues].flat();
     if (names.length === 0) throw new TypeError('name at least one queue');
     const until = performance.now() + timeout;
     for (;;) {
-      const wait = Math.ceil(Math.min(LONGEST_WAIT, until - performance.now()));
+      const now = performance.now();
       const withAttributes = !this.#lacking.has('WITHATTRS');
-      const words = ['GETJOB', ...(wait > 0 ? ['TIMEOUT', wait] : ['NOHANG']), 'COUNT', count, 'WITHCOUNTERS'];
+      const words = ['COUNT', count, 'WITHCOUNTERS'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
       if (withAttributes) words.push('WITHTOKEN', 'WITHATTRS');
-      let rows;
+      words.push('FROM', ...names);
+      let answer;
       try {
-        rows = await this.#send([...words, 'FROM', ...names], { patience: Math.max(wait, 0), repeatable: true, signal });
+        answer = await (now < until
+          ? this.#cluster.block((wait) => ['GETJOB', 'TIMEOUT', wait, ...words], Math.min(until, now + LONGEST_WAIT), signal)
+          : this.#cluster.exchange(() => ['GETJOB', 'NOHANG', ...words], { lane: 'poll', repeatable: true, signal }));
       } catch (error) {
         if (!withAttributes || !isSyntaxError(error)) throw error;
         this.#lacking.add('WITHATTRS');
         continue;
       }
-      if (rows || wait <= 0) return (rows ?? []).map((row) => new Job(this, row));
+      const { reply, node } = answer;
+      if (reply || !(performance.now() < until)) return (reply ?? []).map((row) => new Job(this, row, node));
     }
   }
 
@@ -166,27 +204,33 @@ export class Disque {
     return this.#onJobs('ACKJOB', ids.flat());
   }
 
-  async complete(id, result, { token } = {}) {
-    const words = ['ACKJOB', id, ...fence(token), ...(result === undefined ? [] : ['RESULT', result])];
-    return Number(await this.#send(words, { repeatable: true }));
+  async complete(id, result, { token, [ROUTE]: route } = {}) {
+    const words = ['ACKJOB', id, ...fence(token), ...(result === undefined ? [] : ['RESULT', textOrBytes(result) ?? result])];
+    return Number(await this.#send(words, { repeatable: true, ...route }));
   }
 
-  async wait(ids, { timeout = 30_000 } = {}) {
-    const names = [ids].flat();
-    if (names.length === 0) return [];
-    const rows = await this.#send(['WAITJOB', 'TIMEOUT', Math.max(1, Math.round(timeout)), ...names], { patience: timeout, repeatable: true });
-    return rows.map(([id, state, reason, result]) => ({
-      id: String(id),
-      state: String(state),
-      ...(reason === null ? {} : { reason: String(reason) }),
-      ...(result === null ? {} : { result }),
-    }));
+  async wait(ids, { timeout = 30_000, signal } = {}) {
+    const names = [ids].flat().map(String);
+    const until = performance.now() + timeout;
+    const ends = new Map();
+    for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
+      const build = (wait) => ['WAITJOB', 'TIMEOUT', wait, ...open];
+      const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal);
+      for (const row of reply.map(end)) ends.set(row.id, row);
+      if (!(performance.now() < until)) break;
+    }
+    return names.map((id) => ends.get(id));
   }
 
-  async call(queue, body, { timeout = 30_000, ...options } = {}) {
+  async call(queue, body, { timeout = 30_000, signal, ...options } = {}) {
+    signal?.throwIfAborted();
     // Nobody waits for the result longer than this.
-    const id = await this.add(queue, body, { keep: timeout + 60_000, ...options });
-    const [{ result }] = await this.wait(id, { timeout });
+    const { keep = timeout + 60_000 } = options;
+    const id = await this.add(queue, body, { ...options, keep });
+    const [{ state, reason, result }] = await this.wait(id, { timeout, signal });
+    // Without KEEP, a job that succeeded is unknown too.
+    const hasFailed = state === 'done' ? !['acknowledged', 'distributed'].includes(reason) : state === 'unknown' && keep > 0;
+    if (hasFailed) throw new JobFailed(id, reason ?? state);
     return result;
   }
 
@@ -194,7 +238,7 @@ export class Disque {
     return this.#onJobs('CANCEL', ids.flat());
   }
 
-  async nack(ids, { delay, reason, dead = false, token } = {}) {
+  async nack(ids, { delay, reason, dead = false, token, [ROUTE]: route } = {}) {
     const names = [ids].flat();
     const options = fence(token);
     if (delay !== undefined) options.push('DELAY', duration(delay));
@@ -202,21 +246,21 @@ export class Disque {
     if (reason !== undefined) options.push('REASON', reason);
     if (options.length > 0 && !this.#lacking.has('NACK')) {
       try {
-        return Number(await this.#send(['NACK', ...names, ...options]));
+        return Number(await this.#send(['NACK', ...names, ...options], route));
       } catch (error) {
         // Servers without these options take their words for IDs.
         if (!isSyntaxError(error) && error.code !== 'BADID') throw error;
       }
     }
     if (dead) throw new Unsupported('this server keeps no dead jobs: acknowledge the job, and add it to a queue of your own');
-    const count = await this.#onJobs('NACK', names, {});
+    const count = await this.#onJobs('NACK', names, { ...route });
     if (options.length > 0) this.#lacking.add('NACK');
     return count;
   }
 
-  async working(id, { lease } = {}) {
+  async working(id, { lease, [ROUTE]: route } = {}) {
     const words = lease === undefined ? ['WORKING', id] : ['WORKING', id, 'FOR', duration(lease)];
-    return 1000 * Number(await this.#send(words, { repeatable: true }));
+    return 1000 * Number(await this.#send(words, { repeatable: true, ...route }));
   }
 
   enqueue(...ids) {
@@ -235,12 +279,85 @@ export class Disque {
     return fields(await this.#send(['QSTAT', name], { repeatable: true }));
   }
 
+  async setSchedule(name, { cron, every, tz, missed, queue, body, ...options }) {
+    if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
+    if (queue === undefined) throw new TypeError('a schedule needs a queue');
+    const words = ['CRON', 'SET', name, ...(cron === undefined ? ['EVERY', duration(every)] : [cron])];
+    if (tz !== undefined) words.push('TZ', tz);
+    words.push('QUEUE', queue, 'BODY', encodeBody(body));
+    if (missed !== undefined) words.push('MISSED', missed);
+    await this.#administer(...words, ...jobOptions(options), ...attributeOptions(options));
+  }
+
+  async schedule(name) {
+    const reply = await this.#administer('CRON', 'GET', name);
+    return reply && schedule(reply);
+  }
+
+  async schedules() {
+    return (await this.#administer('CRON', 'LIST')).map(schedule);
+  }
+
+  async pauseSchedule(name) {
+    await this.#administer('CRON', 'PAUSE', name);
+  }
+
+  async resumeSchedule(name) {
+    await this.#administer('CRON', 'RESUME', name);
+  }
+
+  async runSchedule(name) {
+    return String(await this.#send(['CRON', 'RUN', name], { lane: 'pipeline' }));
+  }
+
+  async deleteSchedule(name) {
+    return (await this.#administer('CRON', 'DEL', name)) > 0;
+  }
+
+  async setPolicy(queue, policy) {
+    const words = policyOptions(policy);
+    if (words.length > 0) await this.#administer('QCONF', 'SET', queue, ...words);
+  }
+
+  async policy(queue) {
+    const rows = await this.#administer('QCONF', 'GET', queue);
+    return Object.fromEntries(rows.map(([field, value]) => [policyName(String(field)), String(value)]));
+  }
+
+  deletePolicy(queue, ...names) {
+    return this.#administer('QCONF', 'DEL', queue, ...names.map(policyField));
+  }
+
+  async bind(topic, queue, { where } = {}) {
+    await this.#administer('QBIND', topic, queue, ...(where ? ['WHERE', where] : []));
+  }
+
+  async unbind(topic, queue) {
+    return (await this.#administer('QUNBIND', topic, queue)) > 0;
+  }
+
+  async bindings(topic) {
+    const rows = await this.#administer('QBINDINGS', ...(topic === undefined ? [] : [topic]));
+    return rows.map((row) => row.map(String)).map(([topic, queue, where]) => ({ topic, queue, where: where || null }));
+  }
+
+  async deadLetters(queue, { count = 100 } = {}) {
+    if (!Number.isInteger(count) || count < 1) throw new TypeError(`count must be a positive integer, not ${count}`);
+    const { deadQueue } = await this.policy(queue);
+    return listDeadLetters(this.#cluster, queue, deadQueue === 'default' ? `${queue}.dead` : deadQueue, count);
+  }
+
+  redrive(queue, { find } = {}) {
+    const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
+    return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
+  }
+
   command(...words) {
-    return this.#send(words);
+    return this.#cluster.raw(words);
   }
 
   close() {
-    this.#nodes.close();
+    this.#cluster.close();
   }
 
   [Symbol.dispose ?? Symbol.for('dispose')]() {
@@ -255,19 +372,4 @@ function fence(token) {
 
 function isSyntaxError(error) {
   return error instanceof DisqueError && /syntax error/i.test(error.message);
-}
-
-/** Milliseconds as the server reads them: whole seconds without a unit, as old servers want them. */
-function duration(ms) {
-  if (!(ms >= 0)) throw new TypeError(`${ms} is no duration in milliseconds`);
-  return ms % 1000 === 0 ? String(ms / 1000) : `${Math.max(1, Math.round(ms))}ms`;
-}
-
-function plain(value) {
-  return Array.isArray(value) ? value.map(plain) : Buffer.isBuffer(value) ? value.toString() : value;
-}
-
-function fields(reply) {
-  if (reply === null) return null;
-  return Object.fromEntries(reply.flatMap((name, n) => (n % 2 ? [] : [[String(name), plain(reply[n + 1])]])));
 }

@@ -35,3 +35,39 @@ export class TryAgain extends Error {
 
 /** Thrown by a handler: no other try will help. The job goes to the dead ones. */
 export class GiveUp extends Error {}
+
+/** The job of `call` ended without being acknowledged. */
+export class JobFailed extends DisqueError {
+  constructor(id, reason) {
+    super(`job ${id} ended without success: ${reason}`);
+    this.id = id;
+    this.reason = reason;
+  }
+}
+
+const ABORT_MESSAGES = {
+  cancelled: 'the job was cancelled',
+  'lease-lost': 'the lease of the job was lost, and another worker may have it',
+  'time-limit': 'the job exceeded its time limit',
+  shutdown: 'the worker is shutting down',
+};
+
+/** The `reason` of `job.signal`. */
+export class JobAborted extends DisqueError {
+  constructor(reason) {
+    super(ABORT_MESSAGES[reason]);
+    this.reason = reason;
+  }
+}
+
+/** The server could not store what a handler returned. The job was acknowledged without a result. */
+export class ResultDiscarded extends DisqueError {}
+
+/** The transaction of `prepared` committed, but the job could not be enqueued. */
+export class CommitUnconfirmed extends DisqueError {
+  constructor(id, result, cause) {
+    super(`the transaction committed, but job ${id} could not be enqueued: ${cause.message}`, { cause });
+    this.id = id;
+    this.result = result;
+  }
+}

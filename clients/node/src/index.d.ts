@@ -1,7 +1,29 @@
 import { EventEmitter } from 'node:events';
+import type { ConnectionOptions } from 'node:tls';
+
+/** PEM text, or the path of a PEM file. Files are read again for each new connection. */
+export type Pem = string | Buffer | URL;
+/** Text and bytes are sent as they are, and other values as JSON. */
+export type Body = string | ArrayBufferView | ArrayBufferLike | object;
+
+/** The options of `tls.connect`. */
+export interface TlsOptions extends Omit<ConnectionOptions, 'ca' | 'cert' | 'key'> {
+  /** The certificate authorities to trust instead of the default ones. */
+  ca?: Pem | Pem[];
+  /** The client certificate, for mutual TLS. */
+  cert?: Pem;
+  key?: Pem;
+}
 
 /** All durations are milliseconds. */
 export interface DisqueOptions {
+  /** Encrypts all connections, as `disques://` does. */
+  tls?: boolean | TlsOptions;
+  /** How many connections concurrent adds are pipelined over; 8 by default. It also limits concurrent `command` calls. */
+  poolSize?: number;
+  /** How many waiting `fetch`, `wait` and `call` get a connection each; 64 by default. Further ones poll once a second. */
+  maxBlocking?: number;
+  /** The deadline for connecting, including the TLS and protocol handshakes. */
   connectTimeout?: number;
   /** How long a reply may take, beside the time that a command waits by itself. */
   replyTimeout?: number;
@@ -44,6 +66,91 @@ export interface AddOptions {
   priority?: number;
   /** Workers do the jobs of a group one after the other, in the order in which they were added. */
   group?: string;
+  /** The time of the first delivery, instead of `delay`. */
+  at?: Date;
+  /** Holds the job back until `enqueue`. After this time a status check appears in `QUEUE.check`. See `Disque.prepared`. */
+  prepared?: number;
+}
+
+/** Give either `cron` or `every`. */
+export interface ScheduleOptions extends Omit<AddOptions, 'at' | 'timeout'> {
+  /** Five fields, such as `0 9 * * mon-fri`. */
+  cron?: string;
+  every?: number;
+  /** A time zone such as `Europe/Berlin`; UTC by default. */
+  tz?: string;
+  /** How many jobs make up for runs that were missed; `one` by default. */
+  missed?: 'skip' | 'one' | 'all';
+  queue: string;
+  body: Body;
+}
+
+export interface Schedule {
+  name: string;
+  paused: boolean;
+  /** The cron expression, or `EVERY` and an interval. */
+  schedule: string;
+  tz: string;
+  missed: 'skip' | 'one' | 'all';
+  queue: string;
+  body: Buffer;
+  nextRun: Date | null;
+  lastRun: Date | null;
+  lastJob: string | null;
+  /** The job options, with the names and units of `CRON GET`. */
+  options: Record<string, unknown>;
+}
+
+/** The fields of QCONF. A duration is milliseconds, or text with a unit such as `10s`. */
+export interface Policy {
+  pause?: 'none' | 'in' | 'out' | 'all';
+  retry?: number | string;
+  ttl?: number | string;
+  replicate?: number | 'default';
+  /** The first and the longest delay between attempts: `[10_000, 3_600_000]` or `10s..1h`. */
+  backoff?: [number, number] | number | string;
+  maxDeliveries?: number;
+  deadQueue?: string;
+  deadTtl?: number | string;
+  deadExpired?: boolean;
+  workingLimit?: number | string;
+  keep?: number | string;
+  keepBody?: boolean;
+  order?: 'fifo' | 'lifo';
+  aging?: number | string;
+  /** Such as `100/s`. */
+  rate?: string;
+  inFlight?: number;
+  groupInFlight?: number;
+  groupOrder?: 'soft' | 'strict';
+  fair?: boolean;
+  maxLength?: number;
+  maxBytes?: number | string;
+  overflow?: 'reject' | 'drop-oldest' | 'drop-newest' | 'dead';
+  idleDelete?: number | string;
+  tenantMaxJobs?: number;
+  tenantMaxBytes?: number | string;
+  tenantRate?: string;
+  tenantMaxConnections?: number;
+}
+
+export interface Binding {
+  topic: string;
+  queue: string;
+  where: string | null;
+}
+
+export interface DeadLetter {
+  id: string;
+  /** The queue in which the job failed. */
+  queue: string;
+  body: Buffer;
+  attributes: Record<string, string>;
+  /** `max-deliveries`, `rejected`, `expired` or `no-room`. */
+  reason: string;
+  deliveries: number;
+  lastError: string | null;
+  failedAt: Date;
 }
 
 /** How a job ended, if it has. */
@@ -81,6 +188,8 @@ export interface Job {
   /** Grows with each delivery in the job's group; 0 without a group. `ack` and `nack` show it to the server. */
   readonly token: number;
   readonly attributes: Record<string, string>;
+  /** In a worker, aborts with a `JobAborted` when the handler should end. */
+  readonly signal: AbortSignal;
   /** The body as JSON. */
   json(): any;
   ack(): Promise<number>;
@@ -95,7 +204,19 @@ export interface Job {
 export class Disque {
   constructor(nodes?: string | string[], options?: DisqueOptions);
   /** Adds a job and resolves to its ID. Objects become JSON. Never sends a job twice: after `ReplyLost` nobody knows. */
-  add(queue: string, body: string | Buffer | object, options?: AddOptions): Promise<string>;
+  add(queue: string, body: Body, options?: AddOptions): Promise<string>;
+  /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. */
+  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'window' | 'replace'>): Promise<string[]>;
+  /**
+   * Adds a job that is delivered only if `transaction` resolves, and cancels it if that rejects. If the process dies in between, a status
+   * check appears in `QUEUE.check` after `prepared` (30 seconds by default), so the transaction must be shorter than that.
+   */
+  prepared<T>(
+    queue: string,
+    body: Body,
+    transaction: (id: string) => T | Promise<T>,
+    options?: Omit<AddOptions, 'key' | 'window' | 'replace' | 'delay' | 'at'>,
+  ): Promise<T>;
   /**
    * Up to `count` jobs of the first queue that has any. `timeout`: how long to wait for one; 0 is not at all. `lease`: how long you need
    * at most, instead of the job's `retry`; servers before 0.2.0 refuse it.
@@ -109,11 +230,11 @@ export class Disque {
   /** The jobs are done. */
   ack(...ids: (string | string[])[]): Promise<number>;
   /** The job is done, and this came out. Who waits for it gets it from any node. */
-  complete(id: string, result?: string | Buffer, options?: { token?: number }): Promise<number>;
+  complete(id: string, result?: string | ArrayBufferView | ArrayBufferLike, options?: { token?: number }): Promise<number>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
-  wait(ids: string | string[], options?: { timeout?: number }): Promise<End[]>;
-  /** Adds a job and waits for what its worker returns; undefined if nothing came in time. */
-  call(queue: string, body: string | Buffer | object, options?: AddOptions): Promise<Buffer | undefined>;
+  wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
+  /** Adds a job and waits for what its worker returns; undefined if nothing came in time. Rejects with `JobFailed` if the job fails for good. */
+  call(queue: string, body: Body, options?: AddOptions & { signal?: AbortSignal }): Promise<Buffer | undefined>;
   /** Ends jobs wherever they are; their workers learn of it when they ask for more time. */
   cancel(...ids: (string | string[])[]): Promise<number>;
   /** Gives jobs back that could not be done. */
@@ -128,12 +249,47 @@ export class Disque {
   show(id: string): Promise<Record<string, unknown> | null>;
   /** All that a node knows about a queue. */
   queue(name: string): Promise<Record<string, unknown> | null>;
+  /** CRON SET: creates or replaces a schedule. Setting the same one again changes nothing. */
+  setSchedule(name: string, options: ScheduleOptions): Promise<void>;
+  schedule(name: string): Promise<Schedule | null>;
+  schedules(): Promise<Schedule[]>;
+  pauseSchedule(name: string): Promise<void>;
+  resumeSchedule(name: string): Promise<void>;
+  /** Adds the schedule's job now, and resolves to its ID. */
+  runSchedule(name: string): Promise<string>;
+  /** Resolves to whether the schedule existed. */
+  deleteSchedule(name: string): Promise<boolean>;
+  /** QCONF SET, for all nodes. A name that ends with `*` is a prefix. */
+  setPolicy(queue: string, policy: Policy): Promise<void>;
+  /** The values in effect, as the server writes them. */
+  policy(queue: string): Promise<Record<keyof Policy, string>>;
+  /** Resets these fields, or all if none is named. Resolves to how many were set. */
+  deletePolicy(queue: string, ...fields: (keyof Policy)[]): Promise<number>;
+  /** QBIND: `queue` gets each job that is added to `topic` and whose attributes match `where`. */
+  bind(topic: string, queue: string, options?: { where?: string }): Promise<void>;
+  /** Resolves to whether the binding existed. */
+  unbind(topic: string, queue: string): Promise<boolean>;
+  bindings(topic?: string): Promise<Binding[]>;
+  /** The newest `count` (100 by default) jobs that failed in `queue`, from all reachable nodes. */
+  deadLetters(queue: string, options?: { count?: number }): Promise<DeadLetter[]>;
+  /**
+   * Sends the dead letters of `queue` back to it, and resolves to their number. `find` selects by ID, or by text in the attributes, the last
+   * error or the start of the body.
+   */
+  redrive(queue: string, options?: { find?: string }): Promise<number>;
   /** Sends any command, once. Texts in the reply are buffers. */
-  command(...words: (string | number | Buffer)[]): Promise<unknown>;
+  command(...words: (string | number | Uint8Array)[]): Promise<unknown>;
   close(): void;
 }
 
-export interface WorkerOptions extends DisqueOptions {
+export interface HandlerOptions {
+  /** After this time the job's signal aborts, the job is given back as failed, and its slot is free. No limit by default. */
+  timeLimit?: number | ((job: Job) => number | undefined);
+}
+
+export interface WorkerOptions extends DisqueOptions, HandlerOptions {
+  /** The longest time between lease renewals, which also detect a cancellation; 5 seconds by default. */
+  renewInterval?: number;
   /** How many jobs at a time. */
   concurrency?: number;
   /** How long handlers may go on after `stop`; what is under way then is given back. */
@@ -147,7 +303,7 @@ export interface WorkerOptions extends DisqueOptions {
 export class Worker extends EventEmitter {
   constructor(nodes?: string | string[], options?: WorkerOptions);
   /** Queues that were named first are served first. A text or buffer that the handler returns is the result for whoever waits. */
-  handle(queues: string | string[], handler: (job: Job) => unknown): this;
+  handle(queues: string | string[], handler: (job: Job) => unknown, options?: HandlerOptions): this;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
   /** Works until `stop`, the signal, SIGTERM or SIGINT. */
@@ -173,3 +329,22 @@ export class TryAgain extends Error {
 }
 /** Thrown by a handler: no other try will help. */
 export class GiveUp extends Error {}
+/** The job of `call` ended without being acknowledged. */
+export class JobFailed extends DisqueError {
+  readonly id: string;
+  /** `dead`, `expired`, `cancelled` or another reason of WAITJOB; `unknown` if no node knows the job. */
+  readonly reason: string;
+}
+export type AbortReason = 'cancelled' | 'lease-lost' | 'time-limit' | 'shutdown';
+/** The `reason` of `job.signal`. */
+export class JobAborted extends DisqueError {
+  readonly reason: AbortReason;
+}
+/** The server could not store what a handler returned. The job was acknowledged without a result. */
+export class ResultDiscarded extends DisqueError {}
+/** The transaction of `prepared` committed, but the job could not be enqueued. Call `enqueue(id)`, or leave it to the status check. */
+export class CommitUnconfirmed extends DisqueError {
+  readonly id: string;
+  /** What the transaction resolved to. */
+  readonly result: unknown;
+}

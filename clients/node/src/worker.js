@@ -1,38 +1,57 @@
 // The worker: fetches jobs, calls handlers, renews leases, ends in good order.
 
-import { EventEmitter } from 'node:events';
+import { EventEmitter, setMaxListeners } from 'node:events';
 
-import { Disque } from './client.js';
-import { DisqueError, GiveUp, Refused, TryAgain, Unsupported } from './errors.js';
+import { CLUSTER, Disque, STATE } from './client.js';
+import { isAuthenticationError, positive } from './cluster.js';
+import { Delivery } from './delivery.js';
+import { DisqueError, Unreachable } from './errors.js';
 import { refuseGenerator } from './handlers.js';
+import { isAtLeastOnce } from './lease.js';
+import { abortable, atMost, sleep } from './timing.js';
 
 /** How long an idle worker waits at most until it notices that it is to stop. */
 const WAIT = 1000;
-/** A job that takes longer than this gets its lease renewed from then on. */
-const FIRST_RENEWAL = 400;
 const SHORTEST_PAUSE = 20;
-const LONGEST_PAUSE = 5000;
-
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const LONGEST_PAUSE = 1000;
+/** How long handlers have to react to their signal when the grace period is over. */
+const CLEANUP = 1000;
+/** A SIGINT that comes sooner after the first signal is a copy, forwarded by a parent process such as npm. */
+const DUPLICATE_SIGNAL = 1000;
+/** How many jobs are fetched at a time at most. */
+const BATCH = 100;
 
 export class Worker extends EventEmitter {
   #handlers = new Map();
   #around = [];
-  #held = new Set();
+  /** The promise of each delivery that occupies a slot. */
+  #slots = new Map();
+  #deliveriesById = new Map();
+  #onFreeSlot = () => {};
+  /** Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others. */
+  #failing = new Set();
   #stopping = new AbortController();
+  #closing = new AbortController();
+  #timeLimit;
+  #context;
   #failure;
 
-  constructor(nodes = 'localhost:7711', { concurrency = 10, grace = 30_000, ...options } = {}) {
+  constructor(nodes = 'localhost:7711', { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, ...options } = {}) {
     super();
-    this.concurrency = concurrency;
+    this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
     this.disque = new Disque(nodes, options);
+    this.#timeLimit = checkTimeLimit(timeLimit);
+    const report = (error, job) => this.#tell(error, job);
+    const closing = this.#closing.signal;
+    this.#context = { disque: this.disque, report, closing, renewInterval: positive('renewInterval', renewInterval) };
+    setMaxListeners(Infinity, closing);
   }
 
-  handle(queues, handler) {
+  handle(queues, handler, { timeLimit = this.#timeLimit } = {}) {
     for (const queue of [queues].flat()) {
       if (this.#handlers.has(queue)) throw new TypeError(`two handlers for the queue '${queue}'`);
-      this.#handlers.set(queue, refuseGenerator(handler));
+      this.#handlers.set(queue, { handler: refuseGenerator(handler), timeLimit: checkTimeLimit(timeLimit) });
     }
     return this;
   }
@@ -44,6 +63,7 @@ export class Worker extends EventEmitter {
 
   stop() {
     this.#stopping.abort();
+    this.#onFreeSlot();
   }
 
   async run({ signal } = {}) {
@@ -51,133 +71,135 @@ export class Worker extends EventEmitter {
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
+    const hurry = new AbortController();
+    let signalledAt;
+    const onSignal = (name) => {
+      signalledAt ??= performance.now();
+      if (name === 'SIGINT' && performance.now() - signalledAt > DUPLICATE_SIGNAL) hurry.abort();
+      stop();
+    };
     const signals = ['SIGTERM', 'SIGINT'];
-    signals.forEach((name) => process.once(name, stop));
+    signals.forEach((name) => process.on(name, onSignal));
     try {
-      const loops = Promise.all(Array.from({ length: this.concurrency }, () => this.#loop()));
-      const stopped = new Promise((resolve) => {
-        if (this.#stopping.signal.aborted) resolve();
-        this.#stopping.signal.addEventListener('abort', resolve, { once: true });
-      });
-      await Promise.race([loops, stopped]);
-      // Those that wait for jobs must have ended, or they would take what is given back.
-      const late = new AbortController();
-      await Promise.race([loops, timer(Math.max(this.grace, WAIT + 500), late.signal)]);
-      late.abort();
-      if (this.#held.size > 0) await this.disque.nack([...this.#held]);
+      const endFetch = new AbortController();
+      const fetching = this.#loop(endFetch.signal);
+      await abortable(fetching, this.#stopping.signal).catch(() => {});
+      const graceEnd = performance.now() + this.grace;
+      // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
+      await atMost(fetching, WAIT + 500);
+      endFetch.abort();
+      await this.#drain(graceEnd - performance.now(), hurry.signal);
     } finally {
-      signals.forEach((name) => process.off(name, stop));
+      signals.forEach((name) => process.off(name, onSignal));
       signal?.removeEventListener('abort', stop);
+      this.#closing.abort(new Unreachable('the worker stopped before a node answered; the job will be delivered again'));
       this.disque.close();
     }
     if (this.#failure) throw this.#failure;
   }
 
-  async #loop() {
-    const queues = [...this.#handlers.keys()];
-    const { signal } = this.#stopping;
+  async #drain(grace, hurry) {
+    const ended = () => Promise.all(this.#slots.values());
+    await atMost(ended(), grace, hurry);
+    for (const delivery of this.#slots.keys()) delivery.abort('shutdown');
+    await atMost(ended(), CLEANUP);
+    for (const delivery of this.#slots.keys()) delivery.abandon('shutdown');
+    await atMost(ended(), this.disque[CLUSTER].replyTimeout);
+  }
+
+  async #loop(signal) {
+    setMaxListeners(Infinity, signal);
+    const stopping = this.#stopping.signal;
     let failures = 0;
-    while (!signal.aborted) {
-      if (failures > 0) await pause(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** Math.min(failures - 1, 20)));
-      let jobs;
+    let hasBacklog = false;
+    while (!stopping.aborted) {
+      const free = Math.min(BATCH, Math.floor(this.concurrency - this.#slots.size));
+      if (free <= 0) {
+        await new Promise((resolve) => (this.#onFreeSlot = resolve));
+        continue;
+      }
       try {
-        jobs = await this.disque.fetch(queues, { timeout: WAIT });
+        hasBacklog = await this.#fetch(free, hasBacklog, signal);
+        failures = 0;
       } catch (error) {
-        if (error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code)) {
+        if (signal.aborted) return;
+        if (isAuthenticationError(error)) {
           // Waiting does not mend this.
           this.#failure = error;
           return this.stop();
         }
         this.#tell(error);
-        failures++;
-        continue;
-      }
-      for (const job of jobs) {
-        try {
-          if (signal.aborted) await this.disque.enqueue(job.id);
-          else failures = (await this.#work(job)) ? 0 : failures + 1;
-        } catch (error) {
-          // It may be delivered again, since its end could not be told.
-          this.#tell(error, job);
-        }
+        hasBacklog = false;
+        await sleep(Math.min(LONGEST_PAUSE, SHORTEST_PAUSE * 2 ** failures++), stopping);
       }
     }
   }
 
-  /** Whether the handler did it. */
-  async #work(job) {
-    this.#held.add(job.id);
+  /** Fetches and starts up to `free` jobs. Resolves to whether more are likely to wait. */
+  async #fetch(free, hasBacklog, signal) {
+    const queues = [...this.#handlers.keys()].sort((a, b) => this.#failing.has(a) - this.#failing.has(b));
+    const fetch = async (count, timeout) => {
+      const jobs = await this.disque.fetch(queues, { count, timeout, signal });
+      const isLate = (job) => this.#closing.signal.aborted || (this.#stopping.signal.aborted && isAtLeastOnce(job.id));
+      jobs.filter((job) => !isLate(job)).forEach((job) => this.#start(job));
+      const late = jobs.filter(isLate);
+      if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
+      return jobs.length > 0;
+    };
+    if (queues.length === 1) return fetch(free, WAIT);
+    // With COUNT, queues take turns instead of being served in order. So each job needs a GETJOB of its own.
+    if (!hasBacklog) return fetch(1, WAIT);
+    const results = await Promise.allSettled(Array.from({ length: free }, () => fetch(1, 0)));
+    const failed = results.find(({ status }) => status === 'rejected');
+    if (failed) throw failed.reason;
+    return results.every(({ value }) => value);
+  }
+
+  #start(job) {
+    if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
+    const delivery = new Delivery(job, this.#context);
+    this.#deliveriesById.set(job.id, delivery);
+    this.#slots.set(delivery, this.#work(job, delivery));
+  }
+
+  async #work(job, delivery) {
+    const { handler, timeLimit } = this.#handlers.get(job.queue);
+    let limit;
+    let call = () => this.#call(handler, job);
+    try {
+      limit = typeof timeLimit === 'function' ? checkTimeLimit(timeLimit(job)) : timeLimit;
+    } catch (error) {
+      call = () => Promise.reject(error);
+    }
+    if (await delivery.run(call, limit)) this.#failing.clear();
+    else {
+      this.#failing.add(job.queue);
+      // Without backoff on the server, a job that always fails would spin.
+      if (job.nacks > 1) await sleep(SHORTEST_PAUSE);
+    }
+    if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
+    this.#slots.delete(delivery);
+    this.#onFreeSlot();
+  }
+
+  async #call(handler, job) {
     let result;
-    const stopRenewing = this.#renew(job);
-    try {
-      const handler = async () => (result = refuseGenerator(await this.#handlers.get(job.queue)(job)));
-      await this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), handler)();
-    } catch (error) {
-      if (!this.#held.has(job.id)) return false;
-      if (error instanceof TryAgain) {
-        await job.nack({ delay: error.delay, reason: error.message || undefined });
-        return true;
-      }
-      this.#tell(error, job);
-      const reason = `${error?.name ?? 'Error'}: ${error?.message ?? error}`.replaceAll('\n', ' ').slice(0, 500);
-      if (error instanceof GiveUp) {
-        await this.#bury(job, reason);
-        return true;
-      }
-      await job.nack({ reason });
-      return false;
-    } finally {
-      stopRenewing();
-      this.#held.delete(job.id);
-    }
-    if (typeof result === 'string' || Buffer.isBuffer(result)) await this.disque.complete(job.id, result, { token: job.token });
-    else await job.ack();
-    return true;
-  }
-
-  async #bury(job, reason) {
-    try {
-      await job.nack({ dead: true, reason });
-    } catch (error) {
-      if (!(error instanceof Unsupported)) throw error;
-      await this.disque.add(`${job.queue}.dead`, job.body, { attributes: job.attributes });
-      await job.ack();
-    }
-  }
-
-  /** Renews the lease of a job until the returned function is called. */
-  #renew(job) {
-    // A plain timer: an AbortController for each job costs more than a short job does.
-    let ended = false;
-    const renew = async () => {
-      let wait;
-      try {
-        // Half of the lease is left for tries that fail. A job that is delivered once has none.
-        wait = (await job.working()) / 2;
-      } catch (error) {
-        if (!ended) this.#tell(error, job);
-        wait = error instanceof Refused ? 0 : 1000;
-      }
-      if (wait > 0 && !ended) next = setTimeout(renew, wait);
-    };
-    let next = setTimeout(renew, FIRST_RENEWAL);
-    return () => {
-      ended = true;
-      clearTimeout(next);
-    };
+    const innermost = async () => (result = refuseGenerator(await handler(job)));
+    await this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost)();
+    return result;
   }
 
   /** An 'error' event without a listener would end the process. */
   #tell(error, job) {
-    if (this.listenerCount('error') > 0) this.emit('error', error, job);
-    else console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : error);
+    try {
+      if (this.listenerCount('error') > 0) return void this.emit('error', error, job);
+    } catch (listenerError) {
+      console.error("disque-client: a listener for 'error' threw:", listenerError);
+    }
+    console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : error);
   }
 }
 
-/** Waits, and keeps no process alive; ends early when the signal aborts. */
-function timer(ms, signal) {
-  return new Promise((resolve) => {
-    const id = setTimeout(resolve, ms);
-    signal.addEventListener('abort', () => (clearTimeout(id), resolve()), { once: true });
-  });
+function checkTimeLimit(limit) {
+  return limit === undefined || typeof limit === 'function' ? limit : positive('timeLimit', limit);
 }

@@ -1,0 +1,159 @@
+// One pipelined connection, with a deadline for the handshake and for each reply.
+
+import { ErrorReply, RESP_TYPES, createClient } from '@redis/client';
+
+import { Refused } from './errors.js';
+import { tlsOptions } from './tls.js';
+
+/**
+ * @typedef {{ host: string, port: number, username?: string, password?: string, tls: boolean, id?: string }} Address
+ * @typedef {string | number | Uint8Array} Word
+ * @typedef {object} Settings
+ * @property {number} connectTimeout
+ * @property {number} replyTimeout
+ * @property {number} poolSize
+ * @property {import('./tls.js').TlsOptions} tls
+ * @property {string[]} seedHosts
+ */
+
+// Version 6 of the library has a default timeout of its own, which would fail commands deep in a pipeline.
+const COMMAND_OPTIONS = { typeMapping: { [RESP_TYPES.BLOB_STRING]: Buffer }, timeout: undefined };
+
+/** The connection could not be opened, was closed, or timed out. */
+export class ConnectionFailed extends Error {
+  /**
+   * @param {string} message
+   * @param {{ timedOut?: boolean, sent?: boolean }} [details] `sent`: the command may have reached the server.
+   */
+  constructor(message, { timedOut = false, sent = false } = {}) {
+    super(message);
+    this.timedOut = timedOut;
+    this.sent = sent;
+  }
+}
+
+/** @param {any} error */
+const describe = (error) => error?.message || error?.code || String(error);
+
+/** @param {Word} word */
+function encode(word) {
+  if (!ArrayBuffer.isView(word)) return String(word);
+  return Buffer.isBuffer(word) ? word : Buffer.from(word.buffer, word.byteOffset, word.byteLength);
+}
+
+export class Connection {
+  /** Commands that wait for the handshake or for their reply. */
+  load = 0;
+  /** Milliseconds since the last reply, or since the first command after an idle period. */
+  silence = 0;
+  /** @type {ConnectionFailed | undefined} Why the connection is closed. */
+  failure;
+  /** @type {Promise<any>} The reply to the HELLO of the handshake. */
+  greeting;
+
+  #client;
+  #isReady = false;
+  #connecting = new AbortController();
+  /** @type {Set<{ timeout: number, reject: (error: Error) => void }>} In the order of the replies. */
+  #pending = new Set();
+
+  /**
+   * @param {Address} address
+   * @param {Settings} settings
+   */
+  constructor({ host, port, username, password, tls }, settings) {
+    const { connectTimeout } = settings;
+    const encryption = tls ? { ...tlsOptions(host, settings.tls, settings.seedHosts), tls } : {};
+    // The library must not reconnect or queue commands, or it could send one twice.
+    const socket = { ...encryption, host, port, connectTimeout, reconnectStrategy: false, signal: this.#connecting.signal };
+    const options = { username, password, RESP: 2, disableOfflineQueue: true, disableClientInfo: true, socket };
+    this.#client = createClient(/** @type {import('@redis/client').RedisClientOptions} */ (options));
+    // During the handshake the same error also rejects connect().
+    this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
+    this.greeting = this.#handshake(connectTimeout);
+    this.greeting.catch(() => {});
+  }
+
+  /** @param {number} timeout */
+  async #handshake(timeout) {
+    this.load++;
+    try {
+      const hello = this.#client.connect().then(() => this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS));
+      const reply = await this.#track(hello, timeout);
+      this.#isReady = true;
+      return reply;
+    } catch (error) {
+      this.close(describe(error));
+      throw error instanceof Refused ? error : this.failure;
+    } finally {
+      this.load--;
+    }
+  }
+
+  /**
+   * Rejects with `Refused` or `ConnectionFailed`.
+   *
+   * @param {Word[]} words
+   * @param {number} timeout Counts from the reply to the previous command.
+   * @returns {Promise<any>}
+   */
+  async ask(words, timeout) {
+    const encoded = words.map(encode);
+    if (this.load++ === 0) this.silence = 0;
+    try {
+      if (!this.#isReady) await this.greeting;
+      if (this.failure) throw this.failure;
+      return await this.#track(this.#client.sendCommand(encoded, COMMAND_OPTIONS), timeout);
+    } finally {
+      this.load--;
+    }
+  }
+
+  /**
+   * @param {Promise<unknown>} reply
+   * @param {number} timeout
+   */
+  #track(reply, timeout) {
+    return new Promise((resolve, reject) => {
+      const request = { timeout, reject };
+      const answered = () => {
+        this.#pending.delete(request);
+        this.silence = 0;
+      };
+      this.#pending.add(request);
+      reply.then(
+        (value) => {
+          answered();
+          resolve(value);
+        },
+        (error) => {
+          if (!(error instanceof ErrorReply)) return this.close(describe(error));
+          answered();
+          reject(new Refused(error.message));
+        },
+      );
+    });
+  }
+
+  /**
+   * Advances the connection's clock. Counting ticks keeps a blocked event loop from looking like a silent server.
+   *
+   * @param {number} ms
+   */
+  tick(ms) {
+    const [oldest] = this.#pending;
+    if (oldest && this.silence >= oldest.timeout) this.close(`no reply in ${oldest.timeout} ms`, true);
+    this.silence += ms;
+  }
+
+  close(reason = 'the connection was closed', timedOut = false) {
+    if (this.failure) return;
+    this.failure = new ConnectionFailed(reason, { timedOut });
+    const lost = new ConnectionFailed(reason, { timedOut, sent: true });
+    for (const { reject } of this.#pending) reject(lost);
+    this.#pending.clear();
+    if (this.#client.isOpen) this.#client.destroy();
+    // destroy() does not reach a socket that is still connecting.
+    if (!this.#isReady) this.#connecting.abort();
+  }
+}

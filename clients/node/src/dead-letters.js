@@ -1,0 +1,36 @@
+// Lists dead letters. Each waits in a queue on one node, so every node is asked.
+
+import { Refused } from './errors.js';
+import { deadLetter } from './replies.js';
+
+/** @typedef {import('./index.d.ts').DeadLetter} DeadLetter */
+
+/**
+ * @param {import('./cluster.js').Cluster} cluster
+ * @param {string} queue The queue in which the jobs failed.
+ * @param {string} deadQueue Its dead-letter queue, which other queues may share.
+ * @param {number} count
+ */
+export async function listDeadLetters(cluster, queue, deadQueue, count) {
+  /** @param {import('./connection.js').Address} node */
+  async function newestAt(node) {
+    /** @type {DeadLetter[]} */
+    const found = [];
+    for (let seen = 0, depth = count; found.length < count; seen = depth, depth *= 4) {
+      /** @type {Buffer[][]} */
+      const rows = (await cluster.sendTo(node, ['QPEEK', deadQueue, -depth])) ?? [];
+      const shown = await Promise.all(rows.slice(seen).map(([, id]) => cluster.sendTo(node, ['SHOW', id])));
+      for (const letter of shown.map(deadLetter)) if (letter?.queue === queue) found.push(letter);
+      if (rows.length < depth) break;
+    }
+    return found;
+  }
+
+  const answers = await Promise.allSettled((await cluster.discover()).map(newestAt));
+  const errors = answers.flatMap((answer) => (answer.status === 'rejected' ? [answer.reason] : []));
+  const refusal = errors.find((error) => error instanceof Refused && error.code !== 'LOADING');
+  if (refusal || errors.length === answers.length) throw refusal ?? errors[0];
+  const letters = answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []));
+  const unique = [...new Map(letters.map((letter) => [letter.id, letter])).values()];
+  return unique.sort((a, b) => Number(b.failedAt) - Number(a.failedAt)).slice(0, count);
+}

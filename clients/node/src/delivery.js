@@ -1,0 +1,198 @@
+// One job in a worker, from its fetch until it is acknowledged or given back.
+
+import { inspect } from 'node:util';
+
+import { CLUSTER, ROUTE, STATE } from './client.js';
+import { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, TryAgain, Unreachable, Unsupported } from './errors.js';
+import { Lease } from './lease.js';
+import { sleep, startTimer } from './timing.js';
+import { textOrBytes } from './words.js';
+
+/**
+ * @typedef {import('./client.js').Job} Job
+ * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown }} Outcome
+ * @typedef {object} JobState What a `Job` shares with its delivery.
+ * @property {import('./connection.js').Address} node
+ * @property {AbortController} [controller]
+ * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself.
+ * @property {() => void} [onRelease]
+ * @typedef {object} Context
+ * @property {import('./client.js').Disque} disque
+ * @property {(error: unknown, job: Job) => void} report
+ * @property {AbortSignal} closing Ends the attempts to acknowledge or give back.
+ * @property {number} renewInterval
+ */
+
+/** The limit of ACKJOB RESULT. */
+const MAX_RESULT_BYTES = 64 * 1024;
+/** The wait before an acknowledgement is sent again. */
+const ACK_RETRY = 250;
+
+/** Handlers can throw any value. @param {any} error */
+function describe(error) {
+  let text;
+  try {
+    text = `${error?.name ?? 'Error'}: ${error?.message ?? error}`;
+  } catch {
+    text = `Error: ${inspect(error)}`;
+  }
+  return text.replaceAll('\n', ' ').slice(0, 500);
+}
+
+/** @param {any} error */
+const isAbort = (error) => error instanceof JobAborted || error?.name === 'AbortError';
+
+export class Delivery {
+  #job;
+  /** @type {JobState} */
+  #state;
+  #context;
+  #lease;
+  /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
+  #loss;
+  #isFailed = false;
+  /** @type {(outcome: Outcome) => void} */
+  #finish = () => {};
+
+  /**
+   * @param {Job} job
+   * @param {Context} context
+   */
+  constructor(job, context) {
+    this.id = job.id;
+    this.token = job.token;
+    this.#job = job;
+    this.#state = job[STATE];
+    this.#context = context;
+    this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval);
+    this.#state.onRelease = () => this.#lease.stop();
+  }
+
+  get node() {
+    return this.#state.node;
+  }
+
+  set node(node) {
+    this.#state.node = node;
+  }
+
+  /**
+   * Runs the handler, then acknowledges the job or gives it back. Never rejects.
+   *
+   * @param {() => Promise<unknown>} handler
+   * @param {number | undefined} timeLimit
+   * @returns {Promise<boolean>} Whether the handler succeeded.
+   */
+  async run(handler, timeLimit) {
+    const timer = timeLimit === undefined ? undefined : startTimer(() => this.abandon('time-limit'), timeLimit);
+    /** @type {Outcome} */
+    const outcome = await new Promise((finish) => {
+      this.#finish = finish;
+      handler().then(
+        (result) => finish({ failed: false, result }),
+        (error) => finish({ failed: true, error }),
+      );
+    });
+    clearTimeout(timer);
+    this.#lease.stop();
+    this.#isFailed = outcome.failed;
+    try {
+      await (outcome.failed ? this.#giveBack(outcome.error) : this.#acknowledge(textOrBytes(outcome.result)));
+    } catch (error) {
+      this.report(error);
+    }
+    return !outcome.failed;
+  }
+
+  /**
+   * Takes over a second delivery of the same job, which then need not run beside the first.
+   *
+   * @param {Job} job
+   * @returns {boolean} False if the job was given back, so that the new delivery is a regular retry.
+   */
+  absorb(job) {
+    if (this.#isFailed || this.#state.released === 'nack') return false;
+    this.token = this.#job.token = job.token;
+    this.node = job[STATE].node;
+    this.#loss = undefined;
+    return true;
+  }
+
+  /** Asks the handler to end. @param {import('./index.d.ts').AbortReason} reason */
+  abort(reason) {
+    (this.#state.controller ??= new AbortController()).abort(new JobAborted(reason));
+  }
+
+  /** Stops waiting for the handler, which cannot be killed, and gives the job back. @param {'time-limit' | 'shutdown'} reason */
+  abandon(reason) {
+    this.#finish({ failed: true, error: new JobAborted(reason) });
+    this.abort(reason);
+  }
+
+  /** @param {'cancelled' | 'lease-lost'} reason */
+  lose(reason) {
+    if (reason === 'lease-lost' && !this.#loss) this.report(new JobAborted(reason));
+    this.#loss = reason;
+    this.abort(reason);
+  }
+
+  /** @param {unknown} error */
+  report(error) {
+    this.#context.report(error, this.#job);
+  }
+
+  #options() {
+    return { token: this.token, [ROUTE]: { prefer: this.node, signal: this.#context.closing } };
+  }
+
+  /** @param {string | Buffer | undefined} result */
+  async #acknowledge(result) {
+    const { released } = this.#state;
+    if (this.#loss === 'cancelled' || released === 'nack' || (released === 'ack' && result === undefined)) return;
+    if (result === undefined) return this.#complete(undefined);
+    const bytes = Buffer.byteLength(result);
+    let why = `it has ${bytes} bytes, and the limit is ${MAX_RESULT_BYTES}`;
+    try {
+      if (bytes <= MAX_RESULT_BYTES) return await this.#complete(result);
+    } catch (error) {
+      if (!(error instanceof Refused) || error.code === 'STALE') throw error;
+      why = error.message;
+    }
+    await this.#complete(undefined);
+    this.report(new ResultDiscarded(`the job was acknowledged without its result: ${why}`));
+  }
+
+  /** Keeps trying through an outage, because the job would otherwise run again. @param {string | Buffer | undefined} result */
+  async #complete(result) {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return void (await this.#context.disque.complete(this.id, result, this.#options()));
+      } catch (error) {
+        const isLoading = error instanceof Refused && error.code === 'LOADING';
+        if (!isLoading && !(error instanceof Unreachable) && !(error instanceof ReplyLost)) throw error;
+        if (attempt === 1) this.report(error);
+        await sleep(ACK_RETRY, this.#context.closing);
+      }
+    }
+  }
+
+  /** @param {unknown} thrown */
+  async #giveBack(thrown) {
+    const signal = this.#state.controller?.signal;
+    const wasAborted = signal?.aborted && isAbort(thrown);
+    const error = wasAborted && !(thrown instanceof JobAborted) ? signal.reason : thrown;
+    if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit')) this.report(error);
+    // After a lost lease, NACK would queue a job that another worker is running.
+    if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !(error instanceof GiveUp))) return;
+    const { disque } = this.#context;
+    const failure =
+      error instanceof TryAgain ? { delay: error.delay, reason: error.message || undefined } : { reason: describe(error) };
+    try {
+      await disque.nack(this.id, { ...this.#options(), ...failure, dead: error instanceof GiveUp });
+    } catch (refusal) {
+      if (!(refusal instanceof Unsupported)) throw refusal;
+      await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });
+      await this.#complete(undefined);
+    }
+  }
+}

@@ -1,0 +1,124 @@
+// The connections to one node.
+//
+// A server answers the commands of a connection in order, so commands are separated into lanes by how long they can take:
+//
+//   control    one connection for commands that never wait: acknowledgements, renewals, heartbeats
+//   pipeline   up to `poolSize` shared connections for commands that wait for other nodes, such as ADDJOB
+//   poll       the same for fetches that wait only briefly or not at all
+//   blocking   one waiting GETJOB or WAITJOB per connection; the caller bounds their number
+//   raw        the same for commands that the application spells out
+
+import { Connection, ConnectionFailed } from './connection.js';
+import { abortable } from './timing.js';
+
+/** @typedef {'control' | 'pipeline' | 'poll' | 'blocking' | 'raw'} Lane */
+
+const TICK = 100;
+/** A batch of polls is cheaper in one write than spread over connections. */
+const POLL_DEPTH = 16;
+/** While a command has waited this long, the node must answer heartbeats. */
+const HEARTBEAT = 1000;
+/** Additional connections of a lane are closed after this time without use. */
+const IDLE = 30_000;
+
+export class Pool {
+  /** Milliseconds since the last command ended. */
+  idle = 0;
+
+  #address;
+  #settings;
+  #control;
+  /** @type {Map<Lane, Connection[]>} */
+  #lanes = new Map();
+  #timer;
+  #onTick;
+
+  /**
+   * @param {import('./connection.js').Address} address
+   * @param {import('./connection.js').Settings} settings
+   * @param {(pool: Pool) => void} onTick
+   */
+  constructor(address, settings, onTick) {
+    this.#address = address;
+    this.#settings = settings;
+    this.#onTick = onTick;
+    this.#control = new Connection(address, settings);
+    const tick = Math.max(1, Math.min(TICK, settings.replyTimeout / 2, settings.connectTimeout / 2));
+    this.#timer = setInterval(() => this.#tick(tick), tick).unref();
+  }
+
+  get address() {
+    return this.#address;
+  }
+
+  /** The node's first reply to HELLO. */
+  get greeting() {
+    return this.#control.greeting;
+  }
+
+  /** Why the pool takes no more commands. */
+  get failure() {
+    return this.#control.failure;
+  }
+
+  /**
+   * @param {import('./connection.js').Word[]} words
+   * @param {{ lane?: Lane, patience?: number, signal?: AbortSignal }} [options] `patience`: how long the command itself may wait.
+   * @returns {Promise<any>}
+   */
+  async ask(words, { lane = 'control', patience = 0, signal } = {}) {
+    if (this.failure) throw this.failure;
+    this.idle = 0;
+    const connection = this.#pick(lane);
+    const reply = connection.ask(words, this.#settings.replyTimeout + patience);
+    try {
+      // Only closing the connection ends a blocking command, and a shared connection must stay open.
+      return await (lane === 'blocking' ? abortable(reply, signal) : reply);
+    } catch (error) {
+      if (lane === 'blocking' && signal?.aborted) connection.close();
+      // The node may be gone, and a fresh handshake finds out.
+      else if (error instanceof ConnectionFailed && !error.timedOut && this.#all().every(({ load }) => load === 0)) this.close();
+      throw error;
+    }
+  }
+
+  #all() {
+    return [this.#control, ...[...this.#lanes.values()].flat()];
+  }
+
+  /** @param {Lane} lane */
+  #pick(lane) {
+    if (lane === 'control') return this.#control;
+    const open = this.#lanes.get(lane)?.filter((connection) => !connection.failure) ?? [];
+    this.#lanes.set(lane, open);
+    const best = open.length > 0 ? open.reduce((a, b) => (b.load < a.load ? b : a)) : undefined;
+    const isShared = lane === 'pipeline' || lane === 'poll';
+    if (best && (best.load < (lane === 'poll' ? POLL_DEPTH : 1) || (isShared && open.length >= this.#settings.poolSize))) return best;
+    const connection = new Connection(this.#address, this.#settings);
+    open.push(connection);
+    return connection;
+  }
+
+  /** @param {number} ms */
+  #tick(ms) {
+    const [control, ...others] = this.#all();
+    for (const connection of [control, ...others]) connection.tick(ms);
+    for (const lane of this.#lanes.values()) {
+      for (const connection of lane.slice(1)) if (connection.load === 0 && connection.silence >= IDLE) connection.close();
+    }
+    const busy = others.filter((connection) => connection.load > 0);
+    this.idle = busy.length > 0 || control.load > 0 ? 0 : this.idle + ms;
+    if (control.failure) {
+      // After a timeout the node is frozen or cut off. Otherwise the other connections may still get their replies.
+      if (control.failure.timedOut || busy.length === 0) this.close(control.failure);
+    } else if (control.load === 0 && control.silence >= HEARTBEAT && busy.some(({ silence }) => silence >= HEARTBEAT)) {
+      control.ask(['HELLO'], this.#settings.replyTimeout).catch(() => {});
+    }
+    this.#onTick(this);
+  }
+
+  close({ message, timedOut } = new ConnectionFailed('the client closed the connection')) {
+    clearInterval(this.#timer);
+    for (const connection of this.#all()) connection.close(message, timedOut);
+  }
+}

@@ -1,0 +1,78 @@
+// Replies of the server as objects.
+
+/**
+ * @param {any} value
+ * @returns {any}
+ */
+function plain(value) {
+  return Array.isArray(value) ? value.map(plain) : Buffer.isBuffer(value) ? value.toString() : value;
+}
+
+/**
+ * @param {any[]} list Names and values in turn.
+ * @returns {Record<string, any>}
+ */
+function pairs(list) {
+  return Object.fromEntries(list.flatMap((name, at) => (at % 2 ? [] : [[String(name), list[at + 1]]])));
+}
+
+/**
+ * Names and values, with text instead of buffers.
+ *
+ * @param {any[] | null} reply
+ */
+export function fields(reply) {
+  return reply === null ? null : pairs(plain(reply));
+}
+
+/**
+ * A row of WAITJOB.
+ *
+ * @param {any[]} row
+ * @returns {import('./index.d.ts').End}
+ */
+export function end([id, state, reason, result]) {
+  return {
+    id: String(id),
+    state: plain(state),
+    ...(reason === null ? {} : { reason: String(reason) }),
+    ...(result === null ? {} : { result }),
+  };
+}
+
+/**
+ * The reply to CRON GET.
+ *
+ * @param {any[]} reply
+ * @returns {import('./index.d.ts').Schedule}
+ */
+export function schedule(reply) {
+  const all = pairs(plain(reply));
+  const { name, state, 'next-run': next, 'last-run': last, 'last-job': lastJob, schedule, tz, queue, missed, ...options } = all;
+  delete options.body;
+  const [nextRun, lastRun] = [next, last].map((time) => (time ? new Date(time) : null));
+  const body = Buffer.from(pairs(reply).body);
+  return { name, paused: state === 'paused', nextRun, lastRun, lastJob, schedule, tz, queue, body, missed, options };
+}
+
+/**
+ * The reply to SHOW, if the job is a dead letter.
+ *
+ * @param {any[] | null} reply
+ * @returns {import('./index.d.ts').DeadLetter | undefined}
+ */
+export function deadLetter(reply) {
+  const shown = pairs(reply ?? []);
+  const origin = fields(shown['dead-letter'] ?? null);
+  if (!origin || !shown.body) return undefined;
+  return {
+    id: String(shown.id),
+    queue: origin.from,
+    body: shown.body,
+    attributes: fields(shown.attributes ?? []) ?? {},
+    reason: origin.reason,
+    deliveries: Number(origin.deliveries),
+    lastError: plain(shown['last-error']) ?? null,
+    failedAt: new Date(Math.round(Number(shown.ctime) / 1e6)),
+  };
+}

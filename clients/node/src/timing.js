@@ -1,0 +1,106 @@
+// Waiting with deadlines and abort signals, without leaving timers or listeners behind.
+
+/** The longest delay that `setTimeout` accepts; it fires at once for anything longer. */
+const MAX_DELAY = 2 ** 31 - 1;
+
+/**
+ * @param {() => void} callback
+ * @param {number} ms
+ */
+export function startTimer(callback, ms) {
+  return setTimeout(callback, Math.max(0, Math.min(ms, MAX_DELAY)));
+}
+
+/**
+ * Resolves after `ms`, or as soon as the signal aborts.
+ *
+ * @param {number} ms
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<void>}
+ */
+export function sleep(ms, signal) {
+  if (signal?.aborted) return Promise.resolve();
+  return new Promise((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener('abort', wake);
+      resolve();
+    };
+    const timer = startTimer(wake, ms);
+    signal?.addEventListener('abort', wake);
+  });
+}
+
+/**
+ * Settles like `promise`, or rejects as soon as the signal aborts.
+ *
+ * @template T
+ * @param {Promise<T>} promise
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<T>}
+ */
+export function abortable(promise, signal) {
+  if (!signal) return promise;
+  return new Promise((resolve, reject) => {
+    const abort = () => reject(signal.reason);
+    if (signal.aborted) abort();
+    signal.addEventListener('abort', abort);
+    promise.finally(() => signal.removeEventListener('abort', abort)).then(resolve, reject);
+  });
+}
+
+/**
+ * Waits for `promise`, but no longer than `ms` or until the signal aborts.
+ *
+ * @param {Promise<unknown>} promise
+ * @param {number} ms
+ * @param {AbortSignal} [signal]
+ */
+export async function atMost(promise, ms, signal) {
+  const timer = new AbortController();
+  const cancel = () => timer.abort();
+  if (signal?.aborted) return;
+  signal?.addEventListener('abort', cancel);
+  try {
+    await Promise.race([promise, sleep(ms, timer.signal)]);
+  } finally {
+    signal?.removeEventListener('abort', cancel);
+    cancel();
+  }
+}
+
+/** A first-in, first-out counting semaphore. */
+export class Semaphore {
+  #free;
+  /** @type {Set<() => void>} */
+  #waiting = new Set();
+
+  /** @param {number} permits */
+  constructor(permits) {
+    this.#free = permits;
+  }
+
+  /**
+   * Resolves to whether a permit was obtained before the timeout or the abort.
+   *
+   * @param {number} [timeout]
+   * @param {AbortSignal} [signal]
+   */
+  async acquire(timeout = Infinity, signal) {
+    if (this.#free > 0) {
+      this.#free--;
+      return true;
+    }
+    let grant = () => {};
+    const granted = new Promise((resolve) => this.#waiting.add((grant = () => resolve(undefined))));
+    await atMost(granted, timeout, signal);
+    return !this.#waiting.delete(grant);
+  }
+
+  release() {
+    const [next] = this.#waiting;
+    if (!next) return void this.#free++;
+    this.#waiting.delete(next);
+    next();
+  }
+}

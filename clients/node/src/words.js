@@ -1,0 +1,81 @@
+// Values and options as the words of commands.
+
+import { types } from 'node:util';
+
+/** @typedef {import('./connection.js').Word} Word */
+
+/**
+ * Milliseconds as the server reads them. Whole seconds have no unit, which older servers need.
+ *
+ * @param {number} ms
+ */
+export function duration(ms) {
+  if (!(ms >= 0)) throw new TypeError(`${ms} is no duration in milliseconds`);
+  return ms % 1000 === 0 ? String(ms / 1000) : `${Math.max(1, Math.round(ms))}ms`;
+}
+
+/**
+ * Text or bytes, or undefined if the value is neither.
+ *
+ * @param {unknown} value
+ */
+export function textOrBytes(value) {
+  if (typeof value === 'string') return value;
+  if (ArrayBuffer.isView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+  return types.isAnyArrayBuffer(value) ? Buffer.from(value) : undefined;
+}
+
+/** @param {unknown} value */
+export function encodeBody(value) {
+  const body = textOrBytes(value) ?? JSON.stringify(value);
+  if (body === undefined) throw new TypeError(`a body must be text, bytes or a JSON value, not ${typeof value}`);
+  return body;
+}
+
+/**
+ * The options of ADDJOB, except for attributes.
+ *
+ * @param {import('./index.d.ts').AddOptions} options
+ */
+export function jobOptions(options) {
+  const { delay, at, retry, ttl, replicate, maxLength, asynchronous, sync, key, window, replace, keep, priority, group, prepared } = options;
+  /** @type {Word[]} */
+  const words = [];
+  for (const [name, ms] of Object.entries({ DELAY: delay, RETRY: retry, TTL: ttl, WINDOW: window, KEEP: keep, PREPARED: prepared })) {
+    if (ms !== undefined) words.push(name, duration(ms));
+  }
+  const time = at === undefined ? undefined : new Date(at).toISOString();
+  const values = { AT: time, REPLICATE: replicate, MAXLEN: maxLength, DEDUP: key, PRIORITY: priority, GROUP: group };
+  for (const [name, value] of Object.entries(values)) {
+    if (value !== undefined) words.push(name, value);
+  }
+  if (replace) words.push('REPLACE');
+  if (asynchronous) words.push('ASYNC');
+  if (sync) words.push('SYNC');
+  return words;
+}
+
+/** @param {{ attributes?: Record<string, string> }} options */
+export function attributeOptions({ attributes = {} }) {
+  return Object.entries(attributes).flatMap(([name, value]) => ['ATTR', name, value]);
+}
+
+/** The QCONF fields for which a number means milliseconds. */
+const DURATION_FIELDS = new Set(['retry', 'ttl', 'backoff', 'dead-ttl', 'working-limit', 'keep', 'aging', 'idle-delete']);
+
+/** `maxDeliveries` becomes `max-deliveries`. @param {string} name */
+export const policyField = (name) => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
+
+/** `max-deliveries` becomes `maxDeliveries`. @param {string} field */
+export const policyName = (field) => field.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
+
+/** @param {import('./index.d.ts').Policy} policy */
+export function policyOptions(policy) {
+  return Object.entries(policy).flatMap(([name, value]) => {
+    const field = policyField(name);
+    if (value === undefined) return [];
+    if (typeof value === 'boolean') return [field, value ? 'yes' : 'no'];
+    if (Array.isArray(value)) return [field, value.map(duration).join('..')];
+    return [field, typeof value === 'number' && DURATION_FIELDS.has(field) ? duration(value) : value];
+  });
+}

@@ -1,0 +1,94 @@
+// Frozen nodes, and the number of connections under load.
+
+import assert from 'node:assert/strict';
+import { getEventListeners } from 'node:events';
+import { describe, test } from 'node:test';
+
+import { Unreachable } from '../src/index.js';
+import { cluster, eventually } from './servers.js';
+import { client, infoNumber, single, work } from './setup.js';
+
+const QUICK = { connectTimeout: 1000, replyTimeout: 1000 };
+const times = (count, make) => Promise.all(Array.from({ length: count }, (_, n) => make(n)));
+
+describe('connections', { concurrency: true, timeout: 60_000 }, () => {
+  test('the handshake with a frozen node has a deadline', async (t) => {
+    const { server, address } = await single(t);
+    server.process.kill('SIGSTOP');
+    for (const url of [address, `disque://:secret@${address}`, `disques://${address}`]) {
+      await assert.rejects(client(t, url, { connectTimeout: 100, rounds: 1 }).add('q', 'x'), Unreachable);
+    }
+  });
+
+  test('a long wait moves away from a frozen node', async (t) => {
+    const [frozen, healthy] = await cluster(t, 2);
+    const [disque, other] = [client(t, frozen.address, QUICK), client(t, healthy.address)];
+    const id = await other.add('q', 'x', { replicate: 1, keep: 60_000 });
+    const waiting = disque.wait(id, { timeout: Infinity });
+    await eventually(async () => (await infoNumber(disque, 'blocked_clients')) === 1, 'it waits');
+    frozen.process.kill('SIGSTOP');
+    await other.complete(id, 'result');
+    assert.equal(String((await waiting)[0].result), 'result');
+    assert.equal((await disque.add('q', 'x', { replicate: 1 })).slice(0, 10), id.slice(0, 10));
+  });
+
+  test('3,000 concurrent adds and commands share a bounded pool', async (t) => {
+    const { address, disque: observer } = await single(t);
+    const before = await infoNumber(observer, 'total_connections_received');
+    const disque = client(t, address, { poolSize: 4 });
+    assert.equal(new Set(await times(3000, (n) => disque.add('q', String(n)))).size, 3000);
+    assert.deepEqual(new Set(await times(300, () => disque.command('QLEN', 'q'))), new Set([3000]));
+    assert.equal((await infoNumber(observer, 'total_connections_received')) - before, 4 + 4 + 1);
+  });
+
+  test('more calls than connections all get their result, also behind calls that never end', async (t) => {
+    const { address, disque: observer } = await single(t);
+    const disque = client(t, address, { poolSize: 2, maxBlocking: 2 });
+    const giveUp = new AbortController();
+    const stuck = times(2, () => assert.rejects(disque.call('nobody', 'x', { signal: giveUp.signal }), { name: 'AbortError' }));
+    await eventually(async () => (await infoNumber(observer, 'blocked_clients')) === 2, 'both connections are taken');
+    const { stop } = work(t, address, { echo: (job) => job.text });
+    const results = await times(300, async (n) => Number(await disque.call('echo', String(n))));
+    assert.deepEqual(results, await times(300, (n) => n));
+    assert.ok((await infoNumber(observer, 'total_connections_received')) < 20);
+    giveUp.abort();
+    await Promise.all([stuck, stop()]);
+  });
+
+  test('more fetches than connections all get a job', async (t) => {
+    const { address } = await single(t);
+    const disque = client(t, address, { maxBlocking: 1 });
+    const fetching = times(20, (n) => disque.fetch(`q${n}`, { timeout: 30_000 }));
+    await times(20, (n) => disque.add(`q${n}`, 'x'));
+    assert.equal((await fetching).flat().length, 20);
+  });
+
+  test('iterating leaves no listener on the signal', async (t) => {
+    const { disque } = await single(t);
+    await times(30, () => disque.add('q', 'x'));
+    const { signal } = new AbortController();
+    let seen = 0;
+    for await (const job of disque.jobs('q', { signal })) {
+      await job.ack();
+      if (++seen === 30) break;
+    }
+    assert.equal(getEventListeners(signal, 'abort').length, 0);
+  });
+
+  test('a full node is skipped', async (t) => {
+    const [full, free] = [await single(t), await single(t)];
+    await full.disque.command('CONFIG', 'SET', 'maxclients', 1);
+    await client(t, [full.address, free.address]).add('q', 'x');
+    assert.equal(await free.disque.length('q'), 1);
+  });
+});
+
+test('a blocked event loop is not taken for a frozen node', async (t) => {
+  const { address } = await single(t);
+  const disque = client(t, address, QUICK);
+  await disque.command('PING');
+  const reply = disque.command('PING');
+  await new Promise((resolve) => process.nextTick(resolve));
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, QUICK.replyTimeout + 100);
+  assert.equal(await reply, 'PONG');
+});

@@ -1,0 +1,211 @@
+// Renewal, the job's signal, time limits and shutdown.
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import { describe, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+import { cluster, eventually } from './servers.js';
+import { aborted, allDone, client, latch, single, work } from './setup.js';
+
+const OFTEN = { renewInterval: 20 };
+
+async function renewals(disque) {
+  return Number(/cmdstat_working:calls=(\d+)/.exec(await disque.command('INFO', 'commandstats'))?.[1] ?? 0);
+}
+
+/** Resolves after the server has received `count` more renewals. */
+async function moreRenewals(disque, count) {
+  const before = await renewals(disque);
+  await eventually(async () => (await renewals(disque)) >= before + count, 'leases are renewed');
+}
+
+describe('leases', { concurrency: true, timeout: 60_000 }, () => {
+  test('a job that starts after half of its TTL runs once', async (t) => {
+    const { address, disque } = await single(t);
+    const id = await disque.add('q', 'x', { ttl: 8000, retry: 1000 });
+    await eventually(async () => (await disque.show(id)).ttl < 4, 'half of the TTL is over');
+    let runs = 0;
+    const { stop } = work(t, address, { q: () => (runs++, sleep(2000)) });
+    await allDone(disque);
+    await stop();
+    assert.equal(runs, 1);
+  });
+
+  test('after TOOLATE, renewals name the length of the lease', async (t) => {
+    const { server, disque } = await single(t);
+    await disque.command('QCONF', 'SET', 'old', 'working-limit', '1ms');
+    const [id, tooOld] = [await disque.add('q', 'x', { retry: 600_000 }), await disque.add('old', 'x')];
+    // The proxy redirects plain WORKING to a job for which the server refuses it.
+    const plain = (job) => `*2\r\n$7\r\nWORKING\r\n$40\r\n${job}`;
+    let sent = '';
+    const proxy = createServer((socket) => {
+      const upstream = connect(server.port, '127.0.0.1').on('error', () => {});
+      upstream.pipe(socket).on('error', () => {});
+      socket.on('close', () => upstream.destroy());
+      socket.on('data', (bytes) => {
+        sent += bytes;
+        upstream.write(String(bytes).replace(plain(id), plain(tooOld)));
+      });
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    t.after(() => proxy.close());
+    const finish = latch();
+    const { errors, stop } = work(t, `127.0.0.1:${proxy.address().port}`, { q: () => finish }, OFTEN);
+    await eventually(() => sent.split('FOR\r\n$8\r\n600000ms').length > 3, 'the lease is renewed three times');
+    finish.resolve();
+    await stop();
+    assert.deepEqual(errors, []);
+  });
+
+  test('a lease that cannot be renewed aborts the signal, and the worker does not run the job beside itself', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('QCONF', 'SET', 'q', 'working-limit', '1ms');
+    const id = await disque.add('q', 'x', { retry: 1000 });
+    const reasons = [];
+    const { stop } = work(t, address, {
+      q: async (job) => {
+        reasons.push(await aborted(job));
+        await eventually(async () => (await disque.show(id))['additional-deliveries'] >= 2, 'it was delivered twice more');
+      },
+    });
+    await allDone(disque);
+    await stop();
+    assert.deepEqual(reasons, ['lease-lost']);
+  });
+
+  for (const [name, options] of Object.entries({ plain: {}, grouped: { group: 'g' }, 'at-most-once': { retry: 0, replicate: 1 } })) {
+    test(`CANCEL aborts the signal: ${name} job`, async (t) => {
+      const { address, disque } = await single(t);
+      const reason = latch();
+      const handler = async (job) => {
+        await disque.cancel(job.id);
+        reason.resolve(await aborted(job));
+        await sleep(60_000, undefined, { signal: job.signal });
+      };
+      const { errors, stop } = work(t, address, { q: handler });
+      await disque.add('q', 'x', options);
+      assert.equal(await reason, 'cancelled');
+      await stop();
+      assert.deepEqual(errors, []);
+    });
+  }
+
+  test('a worker that lost the lease does not give back the job of another', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('QCONF', 'SET', 'q', 'working-limit', '1ms');
+    const id = await disque.add('q', 'x', { retry: 1000 });
+    const [started, taken] = [latch(), latch()];
+    const handler = async (job) => {
+      started.resolve();
+      await Promise.all([aborted(job), taken]);
+      job.signal.throwIfAborted();
+    };
+    const { stop, errors } = work(t, address, { q: handler }, { concurrency: 1, grace: 30_000 });
+    await started;
+    await disque.fetch('q', { lease: 600_000, timeout: 20_000 });
+    taken.resolve();
+    await stop();
+    assert.equal(errors.at(-1).reason, 'lease-lost');
+    assert.equal((await disque.show(id)).nacks, 0);
+  });
+
+  test('renewals follow the job to a replica when its node dies', async (t) => {
+    const nodes = await cluster(t, 3);
+    const id = await client(t, nodes[0].address).add('q', 'x', { replicate: 2, retry: 600_000 });
+    const others = nodes.slice(1).map((node) => client(t, node.address));
+    const holders = await Promise.all(others.map((disque) => disque.show(id)));
+    const replica = others[holders.findIndex(Boolean)];
+    const [started, finish] = [latch(), latch()];
+    const { stop } = work(t, nodes[0].address, { q: (job) => (started.resolve(job), finish) }, OFTEN);
+    const job = await started;
+    await nodes[0].kill();
+    await moreRenewals(replica, 3);
+    assert.equal(job.signal.aborted, false);
+    finish.resolve();
+    await stop();
+    await eventually(async () => (await replica.show(id))?.state !== 'active', 'the job is acknowledged');
+  });
+
+  test('a job that ends during an outage is acknowledged afterwards', async (t) => {
+    const { server, address, disque } = await single(t, '--appendonly', 'yes', '--appendfsync', 'always');
+    await disque.add('q', 'x', { retry: 600_000 });
+    let runs = 0;
+    const { errors, stop } = work(t, address, { q: () => runs++ === 0 && server.kill() }, { rounds: 1, concurrency: 1 });
+    await eventually(() => errors.length > 0, 'the acknowledgement fails');
+    await server.start();
+    await allDone(disque);
+    await stop();
+    assert.equal(runs, 1);
+  });
+
+  test('the time limit fails the job and frees its slot', async (t) => {
+    const { address, disque } = await single(t);
+    await disque.command('QCONF', 'SET', 'q', 'max-deliveries', 1);
+    await disque.add('q', 'hangs');
+    await disque.add('q', 'fine');
+    const jobs = [];
+    const handler = (job) => (jobs.push(job), job.text === 'hangs' ? latch() : undefined);
+    const timeLimit = (job) => (job.text === 'hangs' ? 50 : undefined);
+    const { errors, stop } = work(t, address, { q: handler }, { concurrency: 1, timeLimit });
+    await eventually(() => jobs.length === 2, 'the next job runs');
+    await stop();
+    assert.deepEqual(jobs.map((job) => job.signal.reason?.reason), ['time-limit', undefined]);
+    assert.deepEqual(errors.map((error) => error.reason), ['time-limit']);
+    assert.match((await disque.deadLetters('q'))[0].lastError, /time limit/);
+  });
+
+  test('a job that was given back is not renewed or acknowledged', async (t) => {
+    const { address, disque } = await single(t);
+    const ids = [await disque.add('shutdown', 'x'), await disque.add('nacked', 'x')];
+    const [held, nacked, finish] = [latch(), latch(), latch()];
+    const first = work(t, address, { shutdown: (job) => (held.resolve(job), finish) }, OFTEN);
+    const job = await held;
+    await first.stop();
+    const handler = async (job) => {
+      nacked.resolve(await job.nack());
+      await finish;
+    };
+    const second = work(t, address, { nacked: handler }, { ...OFTEN, concurrency: 1 });
+    await nacked;
+    // Another job's renewals are the clock.
+    await disque.add('clock', 'x', { retry: 1000 });
+    const clock = work(t, address, { clock: () => finish });
+    await moreRenewals(disque, 4);
+    finish.resolve();
+    await Promise.all([second.stop(), clock.stop()]);
+    assert.equal(job.signal.reason?.reason, 'shutdown');
+    for (const id of ids) assert.equal((await disque.show(id))?.state, 'queued');
+  });
+
+  test('a repeated SIGTERM does not skip the grace period', async (t) => {
+    const { address, disque } = await single(t);
+    const code = `
+      import { Worker } from '${new URL('../src/index.js', import.meta.url)}';
+      await new Worker('${address}').handle('q', async (job) => {
+        for (let n = 0; n < 2; n++) {
+          process.kill(process.pid, 'SIGTERM');
+          await job.working();
+          await job.working();
+        }
+        job.signal.throwIfAborted();
+      }).run();`;
+    await disque.add('q', 'x');
+    const child = spawn(process.execPath, ['--input-type=module', '--eval', code], { stdio: 'inherit' });
+    assert.deepEqual(await once(child, 'exit'), [0, null]);
+    await allDone(disque);
+  });
+
+  test('an at-most-once job that arrives during shutdown is run', async (t) => {
+    const { address, disque } = await single(t);
+    let runs = 0;
+    const { stop } = work(t, address, { q: () => void runs++ });
+    await eventually(async () => (await disque.queue('q'))?.blocked > 0, 'the worker waits');
+    const stopped = stop();
+    await disque.add('q', 'x', { retry: 0, replicate: 1 });
+    await stopped;
+    assert.equal(runs + (await disque.length('q')), 1);
+  });
+});
