@@ -1,11 +1,13 @@
 //! Where to connect, and how long to try.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::Address;
 use super::error::Error;
 use super::session::{Credentials, Protocol, Target, Trust};
+use super::topology::Topology;
 use super::url::{ServerUrl, without_secrets};
 
 /// Addresses, password and time-outs of a client.
@@ -14,6 +16,9 @@ use super::url::{ServerUrl, without_secrets};
 /// for all nodes, since the others of a cluster become known by address only; the first one given is taken. A comma
 /// in a password is written `%2C`. With `disques://` connections are encrypted, those with all nodes.
 /// A node that is announced by IP address may present a certificate for the host name of any of these addresses.
+///
+/// Clients made from clones of one `Config` share what they learn about the cluster, so only one of them has to wait
+/// for a node that does not answer.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub(super) seeds: Vec<Address>,
@@ -25,6 +30,7 @@ pub struct Config {
     pub(super) backoff_min: Duration,
     pub(super) backoff_max: Duration,
     pub(super) refresh: Duration,
+    pub(super) topology: Arc<Topology>,
 }
 
 impl Config {
@@ -57,6 +63,7 @@ impl Config {
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_secs(2),
             refresh: Duration::from_secs(10),
+            topology: Arc::default(),
         })
     }
 

@@ -22,7 +22,7 @@ pub(crate) const DEFAULT_PORT: u16 = 7711;
 const READ_MIN: usize = 64 * 1024;
 
 /// Where a server listens.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Address {
     Tcp { host: String, port: u16 },
     Unix(PathBuf),

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::JobId;
+
 /// Why a call failed. Its text names the cause and the remedy.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -60,6 +62,23 @@ pub enum Error {
     },
     /// The system refused a thread for the renewal of leases.
     NoThread(std::io::Error),
+    /// The job of [`Client::call`](super::Client::call) ended without being acknowledged.
+    JobFailed {
+        /// The job.
+        id: JobId,
+        /// `dead`, `expired`, `cancelled` or another reason of WAITJOB; `unknown` if no node knows the job.
+        reason: String,
+    },
+    /// The transaction of [`Client::prepared`](super::Client::prepared) succeeded, but its job may not be queued.
+    /// Enqueue it, or leave it to the status check.
+    CommitUnconfirmed {
+        /// The job.
+        id: JobId,
+        /// Why ENQUEUE failed.
+        cause: Box<Error>,
+    },
+    /// The arguments contradict each other; nothing was sent.
+    Invalid(&'static str),
 }
 
 impl Error {
@@ -76,7 +95,10 @@ impl Error {
         match self {
             Error::Unreachable { .. } | Error::Lost { .. } | Error::PoolBusy { .. } => true,
             Error::Refused { code, .. } => {
-                matches!(&**code, "LEAVING" | "LOADING" | "NOREPL" | "OOM" | "PAUSED" | "MAXLEN" | "MISCONF")
+                matches!(
+                    &**code,
+                    "LEAVING" | "LOADING" | "NOREPL" | "OOM" | "PAUSED" | "MAXLEN" | "FULL" | "MISCONF"
+                )
             }
             _ => false,
         }
@@ -121,6 +143,11 @@ impl fmt::Display for Error {
                 write!(f, "all {size} connections were in use for {waited:?}; make the pool larger")
             }
             Error::NoThread(error) => write!(f, "no thread for WORKING could be started: {error}"),
+            Error::JobFailed { id, reason } => write!(f, "job {id} ended without success: {reason}"),
+            Error::CommitUnconfirmed { id, cause } => {
+                write!(f, "the transaction committed, but job {id} could not be enqueued: {cause}")
+            }
+            Error::Invalid(text) => f.write_str(text),
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use super::JobId;
+
 /// What a worker's function says of a job that it could not do. Every error becomes one, so `?` is enough.
 ///
 /// ```
@@ -18,8 +20,8 @@ use std::time::Duration;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    pub(super) reason: String,
-    pub(super) pause: Option<Duration>,
+    reason: String,
+    pause: Option<Duration>,
     pub(super) for_good: bool,
 }
 
@@ -34,6 +36,19 @@ impl Failure {
     #[must_use]
     pub fn try_again_in(self, pause: Duration) -> Failure {
         Failure { pause: Some(pause), ..self }
+    }
+
+    /// The NACK command that reports this failure.
+    pub(super) fn nack(&self, id: &JobId) -> Vec<Vec<u8>> {
+        let mut words = vec![b"NACK".to_vec(), id.text().to_vec()];
+        if let Some(pause) = self.pause {
+            words.extend([b"DELAY".to_vec(), format!("{}ms", pause.as_millis()).into_bytes()]);
+        }
+        words.extend([b"REASON".to_vec(), self.reason.clone().into_bytes()]);
+        if self.for_good {
+            words.push(b"DEAD".to_vec());
+        }
+        words
     }
 }
 

@@ -1,8 +1,9 @@
 //! The commands on jobs and queues as calls.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use super::{Client, Error, Failure, JobId, Reply, Twice, lossy, name_of};
+use super::options::duration;
+use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Twice, lossy, name_of};
 
 /// A job that was fetched or looked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,164 +22,6 @@ pub struct Job {
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
     /// A number that grows with each delivery in the job's group; 0 without a group, or unless [`GetOptions::tokens`] asked for it.
     pub token: u64,
-}
-
-/// Options of ADDJOB. What is not set is left to the server.
-#[derive(Clone, Debug, Default)]
-pub struct AddOptions {
-    timeout: Duration,
-    words: Vec<Vec<u8>>,
-    has_key: bool,
-}
-
-impl AddOptions {
-    /// Nothing set: no limit of the server's own for the copies but the reply time-out of the client.
-    pub fn new() -> AddOptions {
-        AddOptions::default()
-    }
-
-    /// How long the server may take to make the copies.
-    #[must_use]
-    pub fn timeout(self, timeout: Duration) -> AddOptions {
-        AddOptions { timeout, ..self }
-    }
-
-    /// How many nodes keep a copy.
-    #[must_use]
-    pub fn replicate(self, copies: u16) -> AddOptions {
-        self.option("REPLICATE", copies.to_string())
-    }
-
-    /// How long the job lives at most.
-    #[must_use]
-    pub fn ttl(self, ttl: Duration) -> AddOptions {
-        self.option("TTL", duration(ttl))
-    }
-
-    /// After how long without acknowledgement the job is delivered again; zero is never.
-    #[must_use]
-    pub fn retry(self, retry: Duration) -> AddOptions {
-        self.option("RETRY", duration(retry))
-    }
-
-    /// How long to wait before the first delivery.
-    #[must_use]
-    pub fn delay(self, delay: Duration) -> AddOptions {
-        self.option("DELAY", duration(delay))
-    }
-
-    /// When the job is delivered first, instead of a delay. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn at(self, time: SystemTime) -> AddOptions {
-        let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        self.option("AT", since_1970.as_millis().to_string())
-    }
-
-    /// How long the nodes remember how the job ended, and its result. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn keep(self, keep: Duration) -> AddOptions {
-        self.option("KEEP", duration(keep))
-    }
-
-    /// A key that the job has for itself in its queue: while it is not over, adding another one with this key returns its ID. So the
-    /// client sends it again when a connection is lost. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn key(mut self, key: impl Into<Vec<u8>>) -> AddOptions {
-        self.words.extend([b"DEDUP".to_vec(), key.into()]);
-        AddOptions { has_key: true, ..self }
-    }
-
-    /// For how long the key stays taken, from the creation of the job on, though the job may be over: longer than the client, or the
-    /// program after a restart, may add it again.
-    #[must_use]
-    pub fn window(self, window: Duration) -> AddOptions {
-        self.option("WINDOW", duration(window))
-    }
-
-    /// Jobs with a higher priority are delivered first; 0 if not set. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn priority(self, priority: i16) -> AddOptions {
-        self.option("PRIORITY", priority.to_string())
-    }
-
-    /// Workers do the jobs of a group one after the other, in the order in which they were added. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn group(mut self, group: impl Into<Vec<u8>>) -> AddOptions {
-        self.words.extend([b"GROUP".to_vec(), group.into()]);
-        self
-    }
-
-    /// Refuse the job if its queue has so many.
-    #[must_use]
-    pub fn max_len(self, jobs: u64) -> AddOptions {
-        self.option("MAXLEN", jobs.to_string())
-    }
-
-    /// Adds an attribute, which travels with the job beside its body. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn attribute(mut self, name: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> AddOptions {
-        // With a token for each, no name is taken for an option.
-        self.words.extend([b"ATTR".to_vec(), name.into(), value.into()]);
-        self
-    }
-
-    /// Do not wait for the copies.
-    #[must_use]
-    pub fn asynchronous(mut self) -> AddOptions {
-        self.words.push(b"ASYNC".to_vec());
-        self
-    }
-
-    fn option(mut self, name: &str, value: String) -> AddOptions {
-        self.words.extend([name.into(), value.into()]);
-        self
-    }
-}
-
-/// Options of GETJOB.
-#[derive(Clone, Copy, Debug)]
-pub struct GetOptions {
-    count: u32,
-    timeout: Duration,
-    attributes: bool,
-    tokens: bool,
-}
-
-impl Default for GetOptions {
-    fn default() -> GetOptions {
-        GetOptions { count: 1, timeout: Duration::from_secs(5), attributes: false, tokens: false }
-    }
-}
-
-impl GetOptions {
-    /// One job, after 5 seconds of waiting at most.
-    pub fn new() -> GetOptions {
-        GetOptions::default()
-    }
-
-    /// Up to so many jobs. They all count as delivered at once.
-    #[must_use]
-    pub fn count(self, count: u32) -> GetOptions {
-        GetOptions { count: count.max(1), ..self }
-    }
-
-    /// How long to wait for a first job, in milliseconds at least; zero is not at all.
-    #[must_use]
-    pub fn timeout(self, timeout: Duration) -> GetOptions {
-        GetOptions { timeout, ..self }
-    }
-
-    /// Tell the attributes of the jobs, too. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn attributes(self) -> GetOptions {
-        GetOptions { attributes: true, ..self }
-    }
-
-    /// Tell the token of each delivery, for [`Client::ack_fenced`]. Servers before 0.2.0 refuse it.
-    #[must_use]
-    pub fn tokens(self) -> GetOptions {
-        GetOptions { tokens: true, ..self }
-    }
 }
 
 /// What became of a job.
@@ -225,7 +68,7 @@ impl Fields {
         self.0.iter().map(|(name, value)| (name.as_str(), value))
     }
 
-    fn from_reply(reply: &Reply) -> Option<Fields> {
+    pub(super) fn from_reply(reply: &Reply) -> Option<Fields> {
         let pairs = reply.pairs()?.into_iter();
         let fields = pairs.map(|(name, value)| Some((lossy(name.bytes()?), value.clone())));
         fields.collect::<Option<_>>().map(Fields)
@@ -250,7 +93,51 @@ impl Client {
         words.extend(options.words.iter().cloned());
         let twice = if options.has_key { Twice::Harmless } else { Twice::Harmful };
         let reply = self.run(&words, twice, options.timeout)?;
-        reply.bytes().and_then(|text| JobId::parse(text).ok()).ok_or_else(|| unexpected(&words, &reply))
+        job_id(&reply).ok_or_else(|| unexpected(&words, &reply))
+    }
+
+    /// ADDJOBS: adds up to 10,000 jobs, all or none. Returns their IDs in the order of the bodies.
+    pub fn add_many<Body: AsRef<[u8]>>(
+        &mut self,
+        queue: impl AsRef<[u8]>,
+        bodies: &[Body],
+        options: &AddOptions,
+    ) -> Result<Vec<JobId>, Error> {
+        if bodies.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut words = vec![b"ADDJOBS".to_vec(), queue.as_ref().to_vec()];
+        words.push(options.timeout.as_millis().to_string().into_bytes());
+        words.extend(options.words.iter().cloned());
+        words.push(b"BODIES".to_vec());
+        words.extend(bodies.iter().map(|body| body.as_ref().to_vec()));
+        let reply = self.run(&words, Twice::Harmful, options.timeout)?;
+        let ids = reply.elements().and_then(|ids| ids.iter().map(job_id).collect());
+        ids.ok_or_else(|| unexpected(&words, &reply))
+    }
+
+    /// Adds a job that is delivered only if `transaction` returns `Ok`, and cancels it otherwise.
+    ///
+    /// If the program dies in between, a status check appears in `QUEUE.check` after `check_after`, so the transaction
+    /// must be shorter than that. [`Error::CommitUnconfirmed`] means that the transaction succeeded. A key or a delay
+    /// in `options` is refused.
+    pub fn prepared<T, Fault: From<Error>>(
+        &mut self,
+        (queue, body): (impl AsRef<[u8]>, impl AsRef<[u8]>),
+        options: &AddOptions,
+        check_after: Duration,
+        transaction: impl FnOnce(JobId) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        // The job of another transaction must not be cancelled, and ENQUEUE ends any delay.
+        if options.has_key || options.is_delayed {
+            return Err(Error::Invalid("a prepared job cannot have a key or a delay").into());
+        }
+        let id =
+            self.add_job_with(queue, body, &options.clone().option("PREPARED", duration(check_after)))?;
+        // The caller needs the transaction's error. If CANCEL fails too, the status check resolves the job.
+        let value = transaction(id).inspect_err(|_| drop(self.cancel(&[id])))?;
+        self.enqueue(&[id]).map_err(|cause| Error::CommitUnconfirmed { id, cause: Box::new(cause) })?;
+        Ok(value)
     }
 
     /// CRON SET: adds such a job at each time of the schedule, `0 9 * * mon-fri` or `EVERY 10m`, by the clocks of a place such as
@@ -340,7 +227,7 @@ impl Client {
     }
 
     /// Has a worker do something, and waits for what comes out: adds a job, and waits for its end. `None` if the worker
-    /// gave no result, or none took the job in time.
+    /// gave no result, or none took the job in time. [`Error::JobFailed`] if the job ends without being acknowledged.
     pub fn call(
         &mut self,
         queue: impl AsRef<[u8]>,
@@ -351,9 +238,18 @@ impl Client {
         let options = AddOptions::new().keep(timeout + Duration::from_secs(60));
         let id = self.add_job_with(queue, body, &options)?;
         match self.wait(&[id], timeout)?.pop() {
-            Some(End::Done { result, .. }) => Ok(result),
-            _ => Ok(None),
+            Some(End::Done { reason, result }) if matches!(&*reason, "acknowledged" | "distributed") => {
+                Ok(result)
+            }
+            Some(End::Done { reason, .. }) => Err(Error::JobFailed { id, reason }),
+            Some(End::Unknown) => Err(Error::JobFailed { id, reason: "unknown".to_string() }),
+            Some(End::Open) | None => Ok(None),
         }
+    }
+
+    /// CANCEL: ends jobs on all nodes. Their workers learn of it at the next renewal.
+    pub fn cancel(&mut self, ids: &[JobId]) -> Result<u64, Error> {
+        self.on_jobs("CANCEL", ids, Twice::Harmless)
     }
 
     /// FASTACK: the same with fewer messages; during failures jobs may be delivered again.
@@ -368,15 +264,7 @@ impl Client {
 
     /// NACK with REASON: gives a job back, and says why. A server that knows no reasons gets none.
     pub fn nack_because(&mut self, id: &JobId, failure: &Failure) -> Result<u64, Error> {
-        let mut words = vec![b"NACK".to_vec(), id.text().to_vec()];
-        if let Some(pause) = failure.pause {
-            words.extend([b"DELAY".to_vec(), format!("{}ms", pause.as_millis()).into_bytes()]);
-        }
-        words.extend([b"REASON".to_vec(), failure.reason.clone().into_bytes()]);
-        if failure.for_good {
-            words.push(b"DEAD".to_vec());
-        }
-        match self.number(&words, Twice::Harmful) {
+        match self.number(&failure.nack(id), Twice::Harmful) {
             Err(Error::Refused { code, .. }) if &*code == "BADID" => self.nack(&[*id]),
             answer => answer,
         }
@@ -431,11 +319,22 @@ impl Client {
         self.number(&words, twice)
     }
 
-    fn number(&mut self, words: &[Vec<u8>], twice: Twice) -> Result<u64, Error> {
+    pub(super) fn number(&mut self, words: &[Vec<u8>], twice: Twice) -> Result<u64, Error> {
         match self.run(words, twice, Duration::ZERO)? {
             Reply::Integer(number) if number >= 0 => Ok(number.unsigned_abs()),
             reply => Err(unexpected(words, &reply)),
         }
+    }
+
+    /// Runs an idempotent command whose reply is a list, and parses each element.
+    pub(super) fn rows<Row, Rows: FromIterator<Row>>(
+        &mut self,
+        words: &[Vec<u8>],
+        parse: impl Fn(&Reply) -> Option<Row>,
+    ) -> Result<Rows, Error> {
+        let reply = self.run(words, Twice::Harmless, Duration::ZERO)?;
+        let rows = reply.elements().and_then(|rows| rows.iter().map(parse).collect());
+        rows.ok_or_else(|| unexpected(words, &reply))
     }
 
     fn fields(&mut self, words: &[Vec<u8>]) -> Result<Option<Fields>, Error> {
@@ -447,15 +346,19 @@ impl Client {
     }
 }
 
-fn unexpected(words: &[Vec<u8>], reply: &Reply) -> Error {
+pub(super) fn unexpected(words: &[Vec<u8>], reply: &Reply) -> Error {
     Error::Unexpected { command: name_of(words), reply: format!("{reply:?}") }
 }
 
-fn jobs(reply: &Reply) -> Option<Vec<Job>> {
+pub(super) fn jobs(reply: &Reply) -> Option<Vec<Job>> {
     if reply.is_nil() {
         return Some(Vec::new());
     }
     reply.elements()?.iter().map(job).collect()
+}
+
+pub(super) fn job_id(reply: &Reply) -> Option<JobId> {
+    JobId::parse(reply.bytes()?).ok()
 }
 
 fn end(reply: &Reply) -> Option<End> {
@@ -483,7 +386,7 @@ fn job(reply: &Reply) -> Option<Job> {
     let attributes = field("attributes").and_then(Reply::elements).unwrap_or_default().chunks_exact(2);
     Some(Job {
         queue: queue.bytes()?.to_vec(),
-        id: JobId::parse(id.bytes()?).ok()?,
+        id: job_id(id)?,
         body: body.bytes()?.to_vec(),
         nacks: counter("nacks"),
         token: counter("token"),
@@ -494,24 +397,9 @@ fn job(reply: &Reply) -> Option<Job> {
     })
 }
 
-/// Whole seconds without a unit, which old servers know; milliseconds otherwise.
-fn duration(duration: Duration) -> String {
-    match duration.subsec_millis() {
-        0 => duration.as_secs().to_string(),
-        _ => format!("{}ms", duration.as_millis()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_have_a_unit_only_when_seconds_will_not_do() {
-        assert_eq!(duration(Duration::from_secs(90)), "90");
-        assert_eq!(duration(Duration::from_millis(1500)), "1500ms");
-        assert_eq!(duration(Duration::ZERO), "0");
-    }
 
     #[test]
     fn no_job_is_an_empty_list_and_nonsense_is_none() {

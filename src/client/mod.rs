@@ -30,35 +30,51 @@
 
 mod config;
 pub(crate) mod connection;
+mod context;
+mod dead_letters;
 mod error;
 mod failure;
 mod jobs;
+mod lease;
 mod nodes;
+mod options;
+mod policy;
 mod pool;
 mod renewal;
+mod schedules;
 #[cfg(feature = "tls")]
 mod seed_names;
 pub(crate) mod session;
+mod stop;
 #[cfg(feature = "tls")]
 mod tls;
+mod topics;
+mod topology;
 pub(crate) mod url;
 mod worker;
 
 use std::time::{Duration, Instant};
 
-use connection::Address;
+use connection::{Address, Lost};
 use nodes::Greeting;
 use session::{ConnectError, Session};
 
 pub use crate::resp::Reply;
 pub use crate::types::JobId;
 pub use config::Config;
+pub use context::{Aborted, JobContext};
+pub use dead_letters::DeadLetter;
 pub use error::Error;
 pub use failure::Failure;
-pub use jobs::{AddOptions, End, Fields, GetOptions, Job};
+pub use jobs::{End, Fields, Job};
 pub use nodes::Node;
+pub use options::{AddOptions, GetOptions};
+pub use policy::Policy;
 pub use pool::{Pool, PooledClient};
-pub use worker::{Report, Stop, Worker};
+pub use schedules::Schedule;
+pub use stop::Stop;
+pub use topics::Binding;
+pub use worker::{Report, Worker};
 
 /// How often a command is sent at most when nodes turn out to be leaving, loading or gone.
 const SENDINGS_MAX: u32 = 3;
@@ -76,6 +92,8 @@ pub struct Client {
     /// What the last greeting said, in its order of preference.
     known: Vec<Node>,
     current: Option<Current>,
+    /// The connection that [`Client::run_at`] used last.
+    direct: Option<Session>,
 }
 
 /// The node in use.
@@ -95,7 +113,7 @@ impl Client {
 
     /// A client that connects when it is first used.
     pub fn new(config: Config) -> Client {
-        Client { config, known: Vec::new(), current: None }
+        Client { config, known: Vec::new(), current: None, direct: None }
     }
 
     /// The node in use, as `host:port`; `None` if there is none at the moment.
@@ -123,7 +141,8 @@ impl Client {
         for sending in 1.. {
             let last = sending >= SENDINGS_MAX;
             let session = self.session()?;
-            let node = session.address().to_string();
+            let address = session.address().clone();
+            let node = address.to_string();
             match session.ask_within(words, limit) {
                 Ok(Reply::Error(text)) => {
                     let refused = refusal(node, &text);
@@ -139,9 +158,9 @@ impl Client {
                 Ok(reply) => return Ok(reply),
                 Err(lost) => {
                     self.current = None;
+                    let error = self.lost(&address, words, &lost);
                     if last || twice == Twice::Harmful {
-                        let command = name_of(words);
-                        return Err(Error::Lost { node, command, reason: lost.to_string() });
+                        return Err(error);
                     }
                 }
             }
@@ -149,11 +168,45 @@ impl Client {
         unreachable!("the last sending returns")
     }
 
+    /// Sends a command that does not wait to exactly this node, once.
+    fn run_at(&mut self, node: &Address, words: &[Vec<u8>]) -> Result<Reply, Error> {
+        let mut cached = self.direct.take().filter(|session| session.address() == node);
+        cached.take_if(|session| session.was_closed_meanwhile());
+        let mut session = match cached {
+            Some(session) => session,
+            None => match open(&self.config, node.clone()) {
+                Ok(current) => current.session,
+                Err(Attempt::Denied(text)) => return Err(Error::Denied { node: node.to_string(), text }),
+                Err(Attempt::Failed(reason)) => {
+                    return Err(Error::Unreachable { tried: vec![(node.to_string(), reason)] });
+                }
+            },
+        };
+        let reply = session.ask_within(words, self.config.reply_timeout);
+        let reply = reply.map_err(|lost| self.lost(node, words, &lost))?;
+        self.direct = Some(session);
+        match reply {
+            Reply::Error(text) => Err(refusal(node.to_string(), &text)),
+            reply => Ok(reply),
+        }
+    }
+
+    fn lost(&self, node: &Address, words: &[Vec<u8>], lost: &Lost) -> Error {
+        let would_block =
+            matches!(lost, Lost::Failed(error) if error.kind() == std::io::ErrorKind::WouldBlock);
+        if would_block || matches!(lost, Lost::TimedOut) {
+            self.config.topology.record_failure(node);
+        }
+        Error::Lost { node: node.to_string(), command: name_of(words), reason: lost.to_string() }
+    }
+
     /// The connection in use, made anew or elsewhere if need be.
     fn session(&mut self) -> Result<&mut Session, Error> {
-        if self.current.as_mut().is_some_and(|current| current.session.was_closed_meanwhile()) {
-            self.current = None;
-        }
+        self.current.take_if(|current| {
+            let has_failed =
+                self.config.topology.has_failed_since(current.session.address(), current.greeted);
+            (has_failed && !self.known.is_empty()) || current.session.was_closed_meanwhile()
+        });
         if let Some(current) = &mut self.current
             && current.greeted.elapsed() >= self.config.refresh
         {
@@ -218,11 +271,14 @@ impl Client {
         Ok(second_best)
     }
 
-    /// The best address not visited yet: nodes that are known, then those of the configuration.
+    /// The best address not visited yet: nodes that this client knows, the seeds, then nodes that other clients know.
+    /// Nodes that failed recently come last.
     fn candidate(&self, visited: &[Address], second_best: Option<&Current>) -> Option<Address> {
         let in_use = second_best.map(|current| current.greeting.id.as_str());
         let known = self.known.iter().filter(|node| Some(node.id.as_str()) != in_use).map(Node::address);
-        known.chain(self.config.seeds.iter().cloned()).find(|address| !visited.contains(address))
+        let all = known.chain(self.config.seeds.iter().cloned()).chain(self.config.topology.members());
+        all.filter(|address| !visited.contains(address))
+            .min_by_key(|address| self.config.topology.has_failed(address))
     }
 }
 
@@ -235,7 +291,10 @@ enum Attempt {
 fn open(config: &Config, address: Address) -> Result<Current, Attempt> {
     let mut session = Session::new(config.target(address));
     session.connect(None).map_err(|error| match error {
-        ConnectError::Unreachable { reason, .. } => Attempt::Failed(reason),
+        ConnectError::Unreachable { address, reason } => {
+            config.topology.record_failure(&address);
+            Attempt::Failed(reason)
+        }
         ConnectError::Denied(text) | ConnectError::NoResp3(text) => Attempt::Denied(text),
     })?;
     let greeting = greet(&mut session, config)?;
@@ -243,13 +302,21 @@ fn open(config: &Config, address: Address) -> Result<Current, Attempt> {
 }
 
 fn greet(session: &mut Session, config: &Config) -> Result<Greeting, Attempt> {
-    match session.ask_within(&["HELLO"], config.connect_timeout) {
-        Ok(Reply::Error(text)) if text.starts_with(b"NOAUTH") => Err(Attempt::Denied(lossy(&text))),
-        Ok(Reply::Error(text)) if text.starts_with(b"LOADING") => Err(Attempt::Failed(lossy(&text))),
-        // A server that describes no cluster is one without others.
-        Ok(reply) => Ok(Greeting::from_reply(&reply).unwrap_or_default()),
-        Err(lost) => Err(Attempt::Failed(lost.to_string())),
-    }
+    let reason = match session.ask_within(&["HELLO"], config.connect_timeout) {
+        Ok(Reply::Error(text)) if text.starts_with(b"NOAUTH") => return Err(Attempt::Denied(lossy(&text))),
+        Ok(Reply::Error(text)) if text.starts_with(b"LOADING") || text.starts_with(b"ERR max number") => {
+            lossy(&text)
+        }
+        Ok(reply) => {
+            // A server that describes no cluster is one without others.
+            let greeting = Greeting::from_reply(&reply).unwrap_or_default();
+            config.topology.learn(session.address(), &greeting);
+            return Ok(greeting);
+        }
+        Err(lost) => lost.to_string(),
+    };
+    config.topology.record_failure(session.address());
+    Err(Attempt::Failed(reason))
 }
 
 fn refusal(node: String, text: &[u8]) -> Error {
@@ -259,6 +326,11 @@ fn refusal(node: String, text: &[u8]) -> Error {
         "NOAUTH" | "WRONGPASS" => Error::Denied { node, text },
         _ => Error::Refused { node, code, text },
     }
+}
+
+/// A command from borrowed words.
+fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
+    words.iter().map(|word| word.to_vec()).collect()
 }
 
 fn name_of(words: &[Vec<u8>]) -> String {

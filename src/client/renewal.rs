@@ -1,19 +1,15 @@
-//! WORKING for jobs that take longer than their retry time, from a thread beside the worker.
+//! A thread beside the worker that renews the leases of its jobs and enforces their time limit.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::config::Config;
-use super::connection::Address;
-use super::error::Error;
-use super::session::Session;
-use super::{JobId, Reply};
+use super::context::{Aborted, Signal};
+use super::lease::{Lease, Renewed};
+use super::{Client, Config, Error, Failure, JobId};
 
-/// When to try again after the node could not be asked.
-const AFTER_FAILURE: Duration = Duration::from_millis(200);
-/// With many jobs whose lease is long, there is no use in looking more rarely.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+/// How long the thread sleeps while no job is held.
+const IDLE: Duration = Duration::from_secs(60);
 
 /// Keeps the leases of held jobs alive.
 pub(super) struct Renewal {
@@ -31,6 +27,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     held: Vec<Held>,
+    /// The running job and the end of its time limit.
+    time_limit: Option<(JobId, Instant)>,
     /// The job that is being renewed at this moment. To be given back, a job must not be: WORKING that arrives
     /// after NACK would take it out of the queue again.
     busy: Option<JobId>,
@@ -39,37 +37,57 @@ struct State {
 }
 
 struct Held {
-    id: JobId,
-    /// The node that delivered the job, which knows it for sure.
-    node: Address,
-    due: Instant,
+    lease: Lease,
+    /// `None` if the job is over.
+    due: Option<Instant>,
 }
 
 impl Renewal {
     pub(super) fn start(config: Config, first: Duration) -> Result<Renewal, Error> {
+        // A silent node must be given up while the lease can still be renewed at another.
+        let timeout = config.reply_timeout.min(config.connect_timeout);
+        let mut client = Client::new(config.reply_timeout(timeout).rounds(1));
         let shared = Arc::new(Shared::default());
         let theirs = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("working".to_string())
-            .spawn(move || theirs.run(&config))
+            .spawn(move || theirs.run(&mut client))
             .map_err(Error::NoThread)?;
         Ok(Renewal { shared, thread: Some(thread), first })
     }
 
-    /// From now on the job is renewed.
-    pub(super) fn hold(&self, id: JobId, node: Address) {
-        let due = Instant::now() + self.first;
-        self.shared.lock().held.push(Held { id, node, due });
+    /// Renews these leases from now on.
+    pub(super) fn hold(&self, leases: impl Iterator<Item = Lease>) {
+        let due = Instant::now().checked_add(self.first);
+        self.shared.lock().held.extend(leases.map(|lease| Held { lease, due }));
         self.shared.changed.notify_all();
     }
 
-    /// From the return of this call on the job is not renewed any more.
-    pub(super) fn release(&self, id: &JobId) {
+    /// Starts the time limit of a job and returns its signal. `None` if the job was given back meanwhile.
+    pub(super) fn begin(&self, id: &JobId, time_limit: Option<Duration>) -> Option<Arc<Signal>> {
         let mut state = self.shared.lock();
-        state.held.retain(|held| held.id != *id);
+        let signal = Arc::clone(&state.held.iter().find(|held| held.lease.id == *id)?.lease.signal);
+        if let Some(deadline) = time_limit.and_then(|limit| Instant::now().checked_add(limit)) {
+            signal.set_time_limit(Some(deadline));
+            state.time_limit = Some((*id, deadline));
+            self.shared.changed.notify_all();
+        }
+        Some(signal)
+    }
+
+    /// Ends the renewals of a job that is done. One may still be under way.
+    pub(super) fn forget(&self, id: &JobId) {
+        self.shared.lock().remove(id);
+    }
+
+    /// Ends the renewals of a job so that it can be given back. `None` if that has happened already.
+    pub(super) fn release(&self, id: &JobId) -> Option<Lease> {
+        let mut state = self.shared.lock();
+        let lease = state.remove(id);
         while state.busy == Some(*id) {
             state = self.shared.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
+        lease
     }
 
     /// How many times a lease was renewed.
@@ -94,69 +112,68 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, config: &Config) {
-        let mut session: Option<Session> = None;
+    fn run(&self, client: &mut Client) {
         let mut state = self.lock();
         while !state.over {
             let now = Instant::now();
-            let next = state.held.iter().min_by_key(|held| held.due);
-            let Some((id, node)) =
-                next.filter(|held| held.due <= now).map(|held| (held.id, held.node.clone()))
-            else {
-                let wait = next.map_or(LOOK_AGAIN, |held| held.due - now);
-                let woken = self.changed.wait_timeout(state, wait);
-                state = woken.unwrap_or_else(PoisonError::into_inner).0;
+            if let Some((running, _)) = state.time_limit.take_if(|(_, deadline)| *deadline <= now) {
+                // The handler may never return, so the jobs that wait behind it go back too.
+                let leases = state.held.extract_if(.., |held| held.lease.id.is_at_least_once());
+                let leases: Vec<_> = leases.map(|held| held.lease).collect();
+                drop(state);
+                leases.iter().for_each(|lease| abandon(client, lease, running));
+                state = self.lock();
+                continue;
+            }
+            let next = state
+                .held
+                .iter()
+                .filter_map(|held| Some((held.due?, &held.lease)))
+                .min_by_key(|(due, _)| *due);
+            let Some(mut lease) = next.filter(|(due, _)| *due <= now).map(|(_, lease)| lease.clone()) else {
+                let times = next
+                    .map(|(due, _)| due)
+                    .into_iter()
+                    .chain(state.time_limit.map(|(_, deadline)| deadline));
+                let wait = times.min().map_or(IDLE, |time| time - now);
+                state = self.changed.wait_timeout(state, wait).unwrap_or_else(PoisonError::into_inner).0;
                 continue;
             };
-            state.busy = Some(id);
+            state.busy = Some(lease.id);
             drop(state);
-            let outcome = renew(&mut session, config, &id, node);
+            let outcome = lease.renew(client);
             state = self.lock();
             state.busy = None;
-            match outcome {
-                Outcome::Renewed(lease) => {
-                    state.renewed += 1;
-                    state.postpone(&id, lease / 2);
-                }
-                Outcome::Failed => state.postpone(&id, AFTER_FAILURE),
-                // Done elsewhere, too old, or delivered only once: nothing can be postponed.
-                Outcome::Refused => state.held.retain(|held| held.id != id),
-            }
+            state.record(lease, &outcome);
             self.changed.notify_all();
         }
     }
 }
 
-impl State {
-    fn postpone(&mut self, id: &JobId, by: Duration) {
-        if let Some(held) = self.held.iter_mut().find(|held| held.id == *id) {
-            held.due = Instant::now() + by;
-        }
+/// Gives a job back after the `running` one has exceeded its time limit.
+fn abandon(client: &mut Client, lease: &Lease, running: JobId) {
+    if matches!(lease.signal.reason(), None | Some(Aborted::TimeLimit)) {
+        lease.signal.abort(Aborted::TimeLimit);
+        lease.give_back(client, (lease.id == running).then(|| Failure::from(Aborted::TimeLimit)).as_ref());
     }
 }
 
-enum Outcome {
-    Renewed(Duration),
-    Refused,
-    Failed,
-}
+impl State {
+    fn remove(&mut self, id: &JobId) -> Option<Lease> {
+        self.time_limit.take_if(|(running, _)| running == id);
+        let at = self.held.iter().position(|held| held.lease.id == *id)?;
+        Some(self.held.remove(at).lease)
+    }
 
-fn renew(session: &mut Option<Session>, config: &Config, id: &JobId, node: Address) -> Outcome {
-    let session = match session.take() {
-        Some(open) if open.is_connected() && *open.address() == node => session.insert(open),
-        _ => {
-            let mut fresh = Session::new(config.target(node));
-            if fresh.connect(None).is_err() {
-                return Outcome::Failed;
-            }
-            session.insert(fresh)
+    fn record(&mut self, lease: Lease, outcome: &Renewed) {
+        self.renewed += u64::from(matches!(outcome, Renewed::Yes(_)));
+        let due = match outcome {
+            Renewed::Yes(wait) | Renewed::No(wait) => Some(Instant::now() + *wait),
+            Renewed::Never => None,
+        };
+        // The same job may have been delivered again meanwhile, with a new lease.
+        if let Some(held) = self.held.iter_mut().find(|held| Arc::ptr_eq(&held.lease.signal, &lease.signal)) {
+            *held = Held { lease, due };
         }
-    };
-    match session.ask_within(&[b"WORKING".as_slice(), &id.text()], config.reply_timeout) {
-        Ok(Reply::Integer(seconds)) if seconds > 0 => {
-            Outcome::Renewed(Duration::from_secs(seconds.unsigned_abs()))
-        }
-        Ok(_) => Outcome::Refused,
-        Err(_) => Outcome::Failed,
     }
 }

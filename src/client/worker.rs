@@ -1,23 +1,26 @@
 //! The loop of a worker: fetch, work, acknowledge, and survive what goes wrong on the way.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::any::Any;
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use super::lease::Lease;
 use super::renewal::Renewal;
-use super::{Client, Config, Error, Failure, GetOptions, Job, JobId};
+use super::{Aborted, Client, Config, Error, Failure, GetOptions, Job, JobContext, JobId, Stop};
 
 /// How long one GETJOB waits, and so how soon an idle worker notices that it is to stop. Ending the wait by closing
 /// the connection would be quicker, but a job may just be on its way.
 const WAIT: Duration = Duration::from_millis(500);
-/// Pauses after failures double between these two.
+/// Pauses while no node can be used double between these two.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Fetches jobs and hands them to a function, one at a time. For more at a time run several, each in its thread.
 ///
 /// * `Ok` acknowledges the job. `Err` gives it back with the text of the error, which SHOW tells and a dead letter keeps;
-///   [`Failure`] can say more. After each failure in a row the worker pauses longer, 20 ms to 5 s, so that a job that always
-///   fails does not spin.
+///   [`Failure`] can say more. A panic counts as an error. The server delays the retries of a job, and a queue whose
+///   jobs fail is served after the others until a job succeeds.
 /// * While jobs are held, WORKING renews their leases before the retry time is over. That needs a retry time of a
 ///   second or more.
 /// * Lost nodes are replaced by others, as long as it takes. Only what waiting cannot mend ends the loop: a wrong
@@ -27,31 +30,9 @@ pub struct Worker {
     queues: Vec<Vec<u8>>,
     count: u32,
     first_renewal: Duration,
+    time_limit: Option<Duration>,
+    grace: Duration,
     stop: Stop,
-}
-
-/// Ends a [`Worker`] from elsewhere. Clones end the same worker.
-#[derive(Clone, Default)]
-pub struct Stop {
-    shared: Arc<(Mutex<bool>, Condvar)>,
-}
-
-impl Stop {
-    /// The worker finishes the current job, gives the jobs back that it has not begun, and returns.
-    pub fn stop(&self) {
-        *self.shared.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.shared.1.notify_all();
-    }
-
-    /// Whether somebody said so.
-    pub fn is_stopped(&self) -> bool {
-        *self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn pause(&self, pause: Duration) {
-        let stopped = self.shared.0.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.shared.1.wait_timeout_while(stopped, pause, |stopped| !*stopped));
-    }
 }
 
 /// What a worker did.
@@ -74,7 +55,8 @@ impl Worker {
     pub fn new<Queue: AsRef<[u8]>>(config: Config, queues: impl IntoIterator<Item = Queue>) -> Worker {
         let queues = queues.into_iter().map(|queue| queue.as_ref().to_vec()).collect();
         let first_renewal = Duration::from_millis(400);
-        Worker { config, queues, count: 1, first_renewal, stop: Stop::default() }
+        let grace = Duration::from_secs(30);
+        Worker { config, queues, count: 1, first_renewal, time_limit: None, grace, stop: Stop::default() }
     }
 
     /// Fetches up to so many jobs at once, which saves round trips and keeps them from other workers. 1 unless said
@@ -91,115 +73,177 @@ impl Worker {
         Worker { first_renewal, ..self }
     }
 
+    /// After this time a running job is given back as failed, even if its handler hangs, and [`JobContext::check`]
+    /// returns [`Aborted::TimeLimit`]. No limit by default.
+    #[must_use]
+    pub fn time_limit(self, time_limit: Duration) -> Worker {
+        Worker { time_limit: Some(time_limit), ..self }
+    }
+
+    /// How long after the stop [`JobContext::check`] begins to return [`Aborted::Shutdown`]. 30 s by default.
+    #[must_use]
+    pub fn grace(self, grace: Duration) -> Worker {
+        Worker { grace, ..self }
+    }
+
     /// What ends [`Worker::run`] from another thread.
     pub fn stop_handle(&self) -> Stop {
         self.stop.clone()
     }
 
-    /// Works until stopped. A panic of the function leaves its job to be delivered again at its retry time.
+    /// Works until stopped.
     pub fn run<Fault: Into<Failure>>(
         self,
         mut work: impl FnMut(&Job) -> Result<(), Fault>,
     ) -> Result<Report, Error> {
-        let mut shift = Shift {
+        self.run_with(|job, _| work(job))
+    }
+
+    /// Like [`Worker::run`], for a handler that observes cancellation or has a result.
+    ///
+    /// ```no_run
+    /// use disque::client::{Config, Failure, Worker};
+    /// use std::time::Duration;
+    ///
+    /// let worker = Worker::new(Config::new("localhost")?, ["reports"]).time_limit(Duration::from_secs(600));
+    /// worker.run_with(|job, context| -> Result<(), Failure> {
+    ///     for line in job.body.split(|byte| *byte == b'\n') {
+    ///         context.check()?;
+    ///         println!("{} bytes", line.len());
+    ///     }
+    ///     Ok(())
+    /// })?;
+    /// # Ok::<(), disque::client::Error>(())
+    /// ```
+    pub fn run_with<Fault: Into<Failure>>(
+        self,
+        mut work: impl FnMut(&Job, &mut JobContext) -> Result<(), Fault>,
+    ) -> Result<Report, Error> {
+        let mut run = Run {
+            worker: &self,
             client: Client::new(self.config.clone()),
             renewal: Renewal::start(self.config.clone(), self.first_renewal)?,
-            stop: &self.stop,
-            unacknowledged: Vec::new(),
+            unacknowledged: VecDeque::new(),
+            failing: Vec::new(),
             pause: PAUSE_MIN,
             report: Report::default(),
         };
-        let options = GetOptions::new().count(self.count).timeout(WAIT);
         while !self.stop.is_stopped() {
-            match shift.acknowledge().and_then(|()| shift.client.get_jobs(&self.queues, options)) {
-                Ok(jobs) => shift.batch(&jobs, &mut work),
-                Err(error) if error.is_passing() => shift.interrupted(),
+            match run.acknowledge().and_then(|()| run.fetch()) {
+                Ok(jobs) => jobs.iter().for_each(|job| run.handle(job, &mut work)),
+                Err(error) if error.is_passing() => run.back_off(),
                 Err(error) => return Err(error),
             }
         }
-        shift.acknowledge()?;
-        shift.report.renewed = shift.renewal.renewed();
-        Ok(shift.report)
+        run.acknowledge()?;
+        run.report.renewed = run.renewal.renewed();
+        Ok(run.report)
     }
 }
 
-/// A worker at work.
-struct Shift<'a> {
+/// The state of a running worker.
+struct Run<'a> {
+    worker: &'a Worker,
     client: Client,
     renewal: Renewal,
-    stop: &'a Stop,
-    /// Jobs that are done, but no node could be told yet.
-    unacknowledged: Vec<JobId>,
+    /// Jobs that are done and their results, until a node has accepted the acknowledgement.
+    unacknowledged: VecDeque<(JobId, Option<Vec<u8>>)>,
+    /// Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others.
+    failing: Vec<Vec<u8>>,
     pause: Duration,
     report: Report,
 }
 
-impl Shift<'_> {
-    fn batch<Fault: Into<Failure>>(
-        &mut self,
-        jobs: &[Job],
-        work: &mut impl FnMut(&Job) -> Result<(), Fault>,
-    ) {
-        if jobs.is_empty() {
-            // A quiet queue has no failures in a row.
-            self.pause = PAUSE_MIN;
-        }
-        if let Some(node) = self.client.current.as_ref().map(|current| current.session.address().clone()) {
-            jobs.iter().for_each(|job| self.renewal.hold(job.id, node.clone()));
-        }
-        for job in jobs {
-            // What is delivered only once cannot be given back.
-            if self.stop.is_stopped() && job.id.is_at_least_once() {
-                self.give_back(&job.id);
-                continue;
-            }
-            let outcome = work(job);
-            self.renewal.release(&job.id);
-            match outcome {
-                Ok(()) => self.done(job.id),
-                Err(fault) => self.failed(&job.id, &fault.into()),
-            }
-        }
-    }
-
-    fn done(&mut self, id: JobId) {
+impl Run<'_> {
+    fn fetch(&mut self) -> Result<Vec<Job>, Error> {
+        let mut queues: Vec<_> = self.worker.queues.iter().collect();
+        queues.sort_by_key(|queue| self.failing.contains(queue));
+        let jobs = self.client.get_jobs(&queues, GetOptions::new().count(self.worker.count).timeout(WAIT))?;
         self.pause = PAUSE_MIN;
-        self.report.done += 1;
-        self.unacknowledged.push(id);
-        if self.acknowledge().is_err() {
-            self.interrupted();
+        if let Some(current) = &self.client.current {
+            self.renewal.hold(jobs.iter().map(|job| Lease::new(job.id, current.session.address().clone())));
+        }
+        Ok(jobs)
+    }
+
+    fn handle<Fault: Into<Failure>>(
+        &mut self,
+        job: &Job,
+        work: &mut impl FnMut(&Job, &mut JobContext) -> Result<(), Fault>,
+    ) {
+        let Worker { stop, time_limit, grace, .. } = self.worker;
+        // What is delivered only once cannot be given back.
+        if stop.is_stopped() && job.id.is_at_least_once() {
+            self.report.returned += 1;
+            return self.give_back(&job.id, None);
+        }
+        // A job can be cancelled, lost or given back while it waits behind another of its batch.
+        let signal = self.renewal.begin(&job.id, *time_limit);
+        let Some(signal) = signal.filter(|signal| matches!(signal.reason(), None | Some(Aborted::TimeLimit)))
+        else {
+            return self.renewal.forget(&job.id);
+        };
+        let mut context = JobContext::new(signal, stop.clone(), *grace);
+        match catch_unwind(AssertUnwindSafe(|| work(job, &mut context).map_err(Into::into))) {
+            Ok(Ok(())) => self.done(job.id, context.into_result()),
+            Ok(Err(failure)) => self.failed(job, &failure),
+            Err(payload) => self.failed(job, &Failure::from(describe_panic(&*payload))),
         }
     }
 
-    fn failed(&mut self, id: &JobId, failure: &Failure) {
-        self.report.failed += 1;
-        // If it cannot be said now, the retry time says it.
-        let _ = self.client.nack_because(id, failure);
-        self.rest();
+    fn done(&mut self, id: JobId, result: Option<Vec<u8>>) {
+        self.renewal.forget(&id);
+        self.failing.clear();
+        self.report.done += 1;
+        self.unacknowledged.push_back((id, result));
+        if self.acknowledge().is_err() {
+            self.back_off();
+        }
     }
 
-    fn give_back(&mut self, id: &JobId) {
-        self.renewal.release(id);
-        self.report.returned += 1;
-        // If it cannot be said now, the retry time says it.
-        let _ = self.client.enqueue(&[*id]);
+    fn failed(&mut self, job: &Job, failure: &Failure) {
+        self.report.failed += 1;
+        self.give_back(&job.id, Some(failure));
+        if !self.failing.contains(&job.queue) {
+            self.failing.push(job.queue.clone());
+        }
+        // Without backoff on the server, a job that always fails would spin.
+        if job.nacks > 1 {
+            self.worker.stop.sleep(PAUSE_MIN);
+        }
+    }
+
+    fn give_back(&mut self, id: &JobId, failure: Option<&Failure>) {
+        let Some(lease) = self.renewal.release(id) else { return };
+        // After a lost lease, this would queue a job that another worker is running.
+        let is_ours = matches!(lease.signal.reason(), None | Some(Aborted::TimeLimit));
+        if is_ours || failure.is_some_and(|failure| failure.for_good) {
+            lease.give_back(&mut self.client, failure);
+        }
     }
 
     fn acknowledge(&mut self) -> Result<(), Error> {
-        if !self.unacknowledged.is_empty() {
-            self.client.ack(&self.unacknowledged)?;
-            self.unacknowledged.clear();
+        while let Some((id, result)) = self.unacknowledged.front() {
+            match result.as_ref().map(|result| self.client.ack_with_result(id, result)) {
+                Some(Ok(_)) => {}
+                // A result that the server cannot store must not make the job run again.
+                None | Some(Err(Error::Refused { .. })) => _ = self.client.ack(&[*id])?,
+                Some(Err(error)) => return Err(error),
+            }
+            self.unacknowledged.pop_front();
         }
         Ok(())
     }
 
-    fn interrupted(&mut self) {
+    fn back_off(&mut self) {
         self.report.interruptions += 1;
-        self.rest();
-    }
-
-    fn rest(&mut self) {
-        self.stop.pause(self.pause);
+        self.worker.stop.sleep(self.pause);
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
+}
+
+fn describe_panic(payload: &(dyn Any + Send)) -> String {
+    let message =
+        payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
+    format!("the handler panicked: {}", message.unwrap_or("no message"))
 }

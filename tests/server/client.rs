@@ -10,16 +10,16 @@ use crate::support::{PATIENCE, Server};
 use disque::client::{AddOptions, Client, Config, Error, Failure, GetOptions, Job, Pool, Worker};
 use disque::resp::Value;
 
-fn config(servers: &[&Server]) -> Config {
+pub fn config(servers: &[&Server]) -> Config {
     let addresses: Vec<_> = servers.iter().map(|server| format!("127.0.0.1:{}", server.port)).collect();
     Config::new(&addresses.join(",")).expect("well-formed addresses")
 }
 
-fn client(server: &Server) -> Client {
+pub fn client(server: &Server) -> Client {
     Client::connect(config(&[server])).expect("the server runs")
 }
 
-fn no_wait() -> GetOptions {
+pub fn no_wait() -> GetOptions {
     GetOptions::new().timeout(Duration::ZERO)
 }
 
@@ -33,7 +33,7 @@ fn eventually(mut question: impl FnMut() -> bool, what: &str) {
 }
 
 /// Two nodes that each know the other as working.
-fn pair() -> (Server, Server) {
+pub fn pair() -> (Server, Server) {
     let (one, two) = (Server::start(&[]), Server::start(&[]));
     let meet = one.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", two.port));
     assert_eq!(meet, Value::ok());

@@ -1,0 +1,126 @@
+//! What a handler gets beside its job: a cancellation signal, and a place for its result.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::stop::Stop;
+
+/// The limit of ACKJOB RESULT.
+const MAX_RESULT_BYTES: usize = 64 * 1024;
+/// How often [`JobContext::sleep`] looks at the signal.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Why a handler should end early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Aborted {
+    /// CANCEL or QPURGE ended the job.
+    Cancelled,
+    /// The lease could not be renewed, so another worker may have the job.
+    LeaseLost,
+    /// The job ran for longer than [`Worker::time_limit`](super::Worker::time_limit).
+    TimeLimit,
+    /// The worker was stopped, and [`Worker::grace`](super::Worker::grace) is over.
+    Shutdown,
+}
+
+impl fmt::Display for Aborted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Aborted::Cancelled => "the job was cancelled",
+            Aborted::LeaseLost => "the lease of the job was lost, and another worker may have it",
+            Aborted::TimeLimit => "the job exceeded its time limit",
+            Aborted::Shutdown => "the worker is shutting down",
+        })
+    }
+}
+
+impl std::error::Error for Aborted {}
+
+/// What the renewal thread knows about a job. Deadlines are evaluated by the reader, so they hold even while that
+/// thread waits for a node.
+#[derive(Default)]
+pub(super) struct Signal(Mutex<SignalState>);
+
+#[derive(Default)]
+struct SignalState {
+    reason: Option<Aborted>,
+    lease_end: Option<Instant>,
+    time_limit: Option<Instant>,
+}
+
+impl Signal {
+    /// The first reason stays.
+    pub(super) fn abort(&self, reason: Aborted) {
+        self.lock().reason.get_or_insert(reason);
+    }
+
+    pub(super) fn set_lease(&self, left: Duration) {
+        self.lock().lease_end = Instant::now().checked_add(left);
+    }
+
+    pub(super) fn set_time_limit(&self, deadline: Option<Instant>) {
+        self.lock().time_limit = deadline;
+    }
+
+    pub(super) fn reason(&self) -> Option<Aborted> {
+        let state = self.lock();
+        let has_passed =
+            |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= Instant::now());
+        let lease_lost = has_passed(state.lease_end).then_some(Aborted::LeaseLost);
+        state.reason.or(lease_lost).or(has_passed(state.time_limit).then_some(Aborted::TimeLimit))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SignalState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The second argument of a handler of [`Worker::run_with`](super::Worker::run_with).
+///
+/// A thread cannot be interrupted, so a long handler should call [`JobContext::check`] regularly.
+#[non_exhaustive]
+pub struct JobContext {
+    signal: Arc<Signal>,
+    stop: Stop,
+    grace: Duration,
+    result: Option<Vec<u8>>,
+}
+
+impl JobContext {
+    pub(super) fn new(signal: Arc<Signal>, stop: Stop, grace: Duration) -> JobContext {
+        JobContext { signal, stop, grace, result: None }
+    }
+
+    /// An error if the handler should end. Return it with `?`: a handler that returns `Ok` has done its job.
+    pub fn check(&self) -> Result<(), Aborted> {
+        let is_grace_over = self.stop.stopped_at().is_some_and(|at| at.elapsed() >= self.grace);
+        self.signal.reason().or(is_grace_over.then_some(Aborted::Shutdown)).map_or(Ok(()), Err)
+    }
+
+    /// Sleeps, but ends early with the error of [`JobContext::check`].
+    pub fn sleep(&self, duration: Duration) -> Result<(), Aborted> {
+        let start = Instant::now();
+        loop {
+            self.check()?;
+            match duration.checked_sub(start.elapsed()) {
+                Some(left) => std::thread::sleep(left.min(POLL)),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Sets the result for [`Client::call`](super::Client::call) and [`Client::wait`](super::Client::wait).
+    ///
+    /// Returns false if it is larger than 64 KiB. The job is then acknowledged without a result.
+    #[must_use = "an oversized result is discarded, which should be reported"]
+    pub fn set_result(&mut self, result: impl Into<Vec<u8>>) -> bool {
+        self.result = Some(result.into()).filter(|result| result.len() <= MAX_RESULT_BYTES);
+        self.result.is_some()
+    }
+
+    pub(super) fn into_result(self) -> Option<Vec<u8>> {
+        self.result
+    }
+}

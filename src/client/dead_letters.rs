@@ -1,0 +1,108 @@
+//! Listing dead letters and sending them back to their queue.
+
+use std::cmp::Reverse;
+use std::time::{Duration, SystemTime};
+
+use super::connection::Address;
+use super::jobs::{job_id, jobs, unexpected};
+use super::{Client, Error, Fields, JobId, Reply, Twice, words};
+
+/// A job that failed for good.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeadLetter {
+    /// Its ID in the dead-letter queue.
+    pub id: JobId,
+    /// The queue in which the job failed.
+    pub queue: Vec<u8>,
+    /// Its body.
+    pub body: Vec<u8>,
+    /// Its attributes.
+    pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    /// `max-deliveries`, `rejected`, `expired` or `no-room`.
+    pub reason: String,
+    /// How often it was delivered.
+    pub deliveries: u64,
+    /// The reason of its last NACK.
+    pub last_error: Option<String>,
+    /// When it was dead-lettered.
+    pub failed_at: SystemTime,
+}
+
+impl DeadLetter {
+    /// From the reply to SHOW; `None` if the job is gone or is no dead letter.
+    fn from_reply(reply: &Reply) -> Option<DeadLetter> {
+        let shown = Fields::from_reply(reply)?;
+        let origin = Fields::from_reply(shown.get("dead-letter")?)?;
+        let attributes = shown.get("attributes").and_then(Reply::pairs).unwrap_or_default().into_iter();
+        Some(DeadLetter {
+            id: job_id(shown.get("id")?)?,
+            queue: origin.get("from")?.bytes()?.to_vec(),
+            body: shown.get("body")?.bytes()?.to_vec(),
+            attributes: attributes
+                .map(|(name, value)| Some((name.bytes()?.to_vec(), value.bytes()?.to_vec())))
+                .collect::<Option<_>>()?,
+            reason: origin.text("reason")?,
+            deliveries: origin.text("deliveries")?.parse().ok()?,
+            last_error: shown.text("last-error"),
+            failed_at: SystemTime::UNIX_EPOCH + Duration::from_nanos(shown.number("ctime")?.unsigned_abs()),
+        })
+    }
+}
+
+impl Client {
+    /// The newest `count` jobs that failed in `queue`, from all reachable nodes.
+    pub fn dead_letters(&mut self, queue: impl AsRef<[u8]>, count: usize) -> Result<Vec<DeadLetter>, Error> {
+        let queue = queue.as_ref();
+        let dead_queue = match self.policy(queue)?.remove("dead-queue") {
+            Some(name) if name != "default" => name.into_bytes(),
+            _ => [queue, b".dead"].concat(),
+        };
+        let own = self.session()?.address().clone();
+        let mut letters = Vec::new();
+        for node in self.config.topology.nodes_from(&own) {
+            match self.dead_letters_at(&node, queue, &dead_queue, count) {
+                Ok(found) => letters.extend(found),
+                Err(error) if error.is_passing() && node != own => {}
+                Err(error) => return Err(error),
+            }
+        }
+        letters.sort_by_key(|letter| (Reverse(letter.failed_at), letter.id.text()));
+        letters.dedup_by_key(|letter| letter.id);
+        letters.truncate(count);
+        Ok(letters)
+    }
+
+    /// Several queues can share a dead-letter queue, so this looks deeper until it has enough.
+    fn dead_letters_at(
+        &mut self,
+        node: &Address,
+        queue: &[u8],
+        dead_queue: &[u8],
+        count: usize,
+    ) -> Result<Vec<DeadLetter>, Error> {
+        let (mut found, mut seen, mut depth) = (Vec::new(), 0, count.min(100));
+        while found.len() < count {
+            let peek = words(&[b"QPEEK", dead_queue, format!("-{depth}").as_bytes()]);
+            let reply = self.run_at(node, &peek)?;
+            let newest = jobs(&reply).ok_or_else(|| unexpected(&peek, &reply))?;
+            for job in newest.iter().skip(seen) {
+                let shown = self.run_at(node, &words(&[b"SHOW", &job.id.text()]))?;
+                found.extend(DeadLetter::from_reply(&shown).filter(|letter| letter.queue == queue));
+            }
+            if newest.len() < depth {
+                break;
+            }
+            (seen, depth) = (depth, depth * 4);
+        }
+        Ok(found)
+    }
+
+    /// Sends the dead letters of `queue` back to it, and returns their number. `find` selects by ID, or by text in
+    /// the attributes, the last error or the start of the body.
+    pub fn redrive(&mut self, queue: impl AsRef<[u8]>, find: Option<&str>) -> Result<u64, Error> {
+        let mut command = words(&[b"ENQUEUE", b"IN", queue.as_ref(), b"STATE", b"dead"]);
+        command.extend(find.into_iter().flat_map(|text| ["FIND".into(), text.into()]));
+        self.number(&command, Twice::Harmful)
+    }
+}

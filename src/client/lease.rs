@@ -1,0 +1,136 @@
+//! The lease of one job: renewing it at a node that has a replica, and giving the job back there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::connection::Address;
+use super::context::{Aborted, Signal};
+use super::jobs::unexpected;
+use super::options::duration;
+use super::{Client, Error, Failure, Fields, JobId, Reply, words};
+
+/// The longest time between renewals, which also detect a cancellation.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The wait after a renewal for which no node could be reached.
+const AFTER_FAILURE: Duration = Duration::from_millis(200);
+/// The lease counts as lost after this time if no node ever confirms its length.
+const ASSUMED_LENGTH: Duration = Duration::from_secs(30);
+
+#[derive(Clone)]
+pub(super) struct Lease {
+    pub(super) id: JobId,
+    pub(super) signal: Arc<Signal>,
+    /// The node that delivered the job or last renewed its lease.
+    node: Address,
+    /// Known from the first renewal on; zero for a job that is delivered at most once.
+    length: Option<Duration>,
+    /// Plain WORKING is refused after half of the job's TTL; from then on the length must be named.
+    is_late: bool,
+    was_tried: bool,
+}
+
+/// The outcome of [`Lease::renew`], with the time until the next attempt.
+pub(super) enum Renewed {
+    Yes(Duration),
+    No(Duration),
+    /// The job is over.
+    Never,
+}
+
+impl Lease {
+    pub(super) fn new(id: JobId, node: Address) -> Lease {
+        Lease { id, signal: Arc::default(), node, length: None, is_late: false, was_tried: false }
+    }
+
+    /// Asks one node after the other until one has a replica.
+    pub(super) fn renew(&mut self, client: &mut Client) -> Renewed {
+        if !std::mem::replace(&mut self.was_tried, true) {
+            self.expire_in(ASSUMED_LENGTH);
+        }
+        let mut have_all_answered = true;
+        for node in client.config.topology.nodes_from(&self.node) {
+            let Err(error) = self.renew_at(client, &node) else {
+                self.node = node;
+                return Renewed::Yes(self.interval());
+            };
+            match error.code() {
+                Some("CANCELLED") => return self.end(Aborted::Cancelled),
+                Some("ACKED") => return self.end(Aborted::LeaseLost),
+                Some("TOOLATE") => return Renewed::No(self.interval()),
+                Some("NOJOB") => {}
+                _ => have_all_answered = false,
+            }
+        }
+        if have_all_answered { self.end(Aborted::LeaseLost) } else { Renewed::No(AFTER_FAILURE) }
+    }
+
+    fn renew_at(&mut self, client: &mut Client, node: &Address) -> Result<(), Error> {
+        let mut command = words(&[b"WORKING", &self.id.text()]);
+        if !self.is_late {
+            match client.run_at(node, &command) {
+                Ok(Reply::Integer(seconds)) => {
+                    let length = Duration::from_secs(seconds.unsigned_abs());
+                    self.length = Some(length);
+                    self.expire_in(length);
+                    return Ok(());
+                }
+                Ok(reply) => return Err(unexpected(&command, &reply)),
+                Err(error) if error.code() == Some("TOOLATE") && self.id.is_at_least_once() => {
+                    self.is_late = true
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let length = self.length.unwrap_or_else(|| self.look_up_length(client, node));
+        self.length = Some(length);
+        command.extend([b"FOR".to_vec(), duration(length).into_bytes()]);
+        client.run_at(node, &command)?;
+        self.expire_in(length);
+        Ok(())
+    }
+
+    fn look_up_length(&self, client: &mut Client, node: &Address) -> Duration {
+        let reply = client.run_at(node, &words(&[b"SHOW", &self.id.text()]));
+        let shown = reply.ok().as_ref().and_then(Fields::from_reply);
+        let number = |name| shown.as_ref()?.number(name).map(i64::unsigned_abs);
+        let length = number("retry").map_or(ASSUMED_LENGTH, |seconds| Duration::from_secs(seconds.max(1)));
+        // A longer time belongs to the lease of another worker.
+        self.expire_in(number("next-requeue-within").map_or(length, Duration::from_millis).min(length));
+        length
+    }
+
+    /// Two more attempts fit into the lease if one fails.
+    fn interval(&self) -> Duration {
+        self.length.filter(|length| !length.is_zero()).map_or(INTERVAL, |length| INTERVAL.min(length / 3))
+    }
+
+    fn expire_in(&self, left: Duration) {
+        if self.id.is_at_least_once() {
+            self.signal.set_lease(left);
+        }
+    }
+
+    fn end(&self, reason: Aborted) -> Renewed {
+        self.signal.abort(reason);
+        Renewed::Never
+    }
+
+    /// NACK, or ENQUEUE for a job that was not started. Errors are ignored: the end of the lease has the same effect.
+    pub(super) fn give_back(&self, client: &mut Client, failure: Option<&Failure>) {
+        let command =
+            failure.map_or_else(|| words(&[b"ENQUEUE", &self.id.text()]), |failure| failure.nack(&self.id));
+        // Only a node with a replica can take the job back, and the client may have moved to another.
+        let is_elsewhere =
+            client.current.as_ref().is_none_or(|current| *current.session.address() != self.node);
+        if is_elsewhere && !client.config.topology.has_failed(&self.node) {
+            match client.run_at(&self.node, &command) {
+                Ok(_) | Err(Error::Lost { .. }) => return,
+                Err(_) => {}
+            }
+        }
+        let _ = match failure {
+            Some(failure) => client.nack_because(&self.id, failure),
+            None => client.enqueue(&[self.id]),
+        };
+    }
+}
