@@ -1,9 +1,9 @@
 //! The loop of a worker: fetch, work, acknowledge, and survive what goes wrong on the way.
 
 use std::any::Any;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::lease::Lease;
 use super::renewal::Renewal;
@@ -15,6 +15,8 @@ const WAIT: Duration = Duration::from_millis(500);
 /// Pauses while no node can be used double between these two.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A job that fails twice within this time got no backoff from the server.
+const SPIN_WINDOW: Duration = Duration::from_millis(500);
 
 /// Fetches jobs and hands them to a function, one at a time. For more at a time run several, each in its thread.
 ///
@@ -125,6 +127,8 @@ impl Worker {
             renewal: Renewal::start(self.config.clone(), self.first_renewal)?,
             unacknowledged: VecDeque::new(),
             failing: Vec::new(),
+            recent_failures: HashSet::new(),
+            recent_since: Instant::now(),
             pause: PAUSE_MIN,
             report: Report::default(),
         };
@@ -150,6 +154,9 @@ struct Run<'a> {
     unacknowledged: VecDeque<(JobId, Option<Vec<u8>>)>,
     /// Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others.
     failing: Vec<Vec<u8>>,
+    /// The jobs that failed since `recent_since`.
+    recent_failures: HashSet<JobId>,
+    recent_since: Instant,
     pause: Duration,
     report: Report,
 }
@@ -208,7 +215,11 @@ impl Run<'_> {
             self.failing.push(job.queue.clone());
         }
         // Without backoff on the server, a job that always fails would spin.
-        if job.nacks > 1 {
+        if self.recent_since.elapsed() > SPIN_WINDOW {
+            self.recent_failures.clear();
+            self.recent_since = Instant::now();
+        }
+        if !self.recent_failures.insert(job.id) && job.nacks > 1 {
             self.worker.stop.sleep(PAUSE_MIN);
         }
     }

@@ -14,6 +14,8 @@ import { abortable, atMost, sleep } from './timing.js';
 const WAIT = 1000;
 const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
+/** A job that fails twice within this time got no backoff from the server. */
+const SPIN_WINDOW = 500;
 /** How long handlers have to react to their signal when the grace period is over. */
 const CLEANUP = 1000;
 /** A SIGINT that comes sooner after the first signal is a copy, forwarded by a parent process such as npm. */
@@ -30,6 +32,7 @@ export class Worker extends EventEmitter {
   #onFreeSlot = () => {};
   /** Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others. */
   #failing = new Set();
+  #recent = { since: -Infinity, ids: new Set() };
   #stopping = new AbortController();
   #closing = new AbortController();
   #timeLimit;
@@ -175,11 +178,17 @@ export class Worker extends EventEmitter {
     else {
       this.#failing.add(job.queue);
       // Without backoff on the server, a job that always fails would spin.
-      if (job.nacks > 1) await sleep(SHORTEST_PAUSE);
+      if (this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     }
     if (this.#deliveriesById.get(job.id) === delivery) this.#deliveriesById.delete(job.id);
     this.#slots.delete(delivery);
     this.#onFreeSlot();
+  }
+
+  /** Records the failure of a job, and returns whether it is the second within a moment. */
+  #failedJustBefore({ id }) {
+    if (performance.now() - this.#recent.since > SPIN_WINDOW) this.#recent = { since: performance.now(), ids: new Set() };
+    return this.#recent.ids.size === this.#recent.ids.add(id).size;
   }
 
   async #call(handler, job) {

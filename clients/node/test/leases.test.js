@@ -25,10 +25,9 @@ async function moreRenewals(disque, count) {
 describe('leases', { concurrency: true, timeout: 60_000 }, () => {
   test('a job that starts after half of its TTL runs once', async (t) => {
     const { address, disque } = await single(t);
-    const id = await disque.add('q', 'x', { ttl: 8000, retry: 1000 });
-    await eventually(async () => (await disque.show(id)).ttl < 4, 'half of the TTL is over');
     let runs = 0;
     const { stop } = work(t, address, { q: () => (runs++, sleep(2000)) });
+    await disque.add('q', 'x', { ttl: 10_000, delay: 5100, retry: 1000 });
     await allDone(disque);
     await stop();
     assert.equal(runs, 1);

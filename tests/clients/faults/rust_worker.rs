@@ -32,6 +32,8 @@ fn produce(config: Config) -> Result<(), Box<dyn Error>> {
 }
 
 fn work(config: &Config) -> Result<(), Box<dyn Error>> {
+    // Backtraces would slow the poison jobs down.
+    std::panic::set_hook(Box::new(|panic| eprintln!("{panic}")));
     let mut signals = Signals::new([SIGTERM])?;
     let workers = [(); 2].map(|()| Worker::new(config.clone(), ["first", "second"]));
     let stops = workers.each_ref().map(Worker::stop_handle);
