@@ -19,6 +19,9 @@ import { tlsOptions } from './tls.js';
 // Version 6 of the library has a default timeout of its own, which would fail commands deep in a pipeline.
 const COMMAND_OPTIONS = { typeMapping: { [RESP_TYPES.BLOB_STRING]: Buffer }, timeout: undefined };
 
+/** @type {ReturnType<typeof createClient> | undefined} `createClient` builds a large class for each address; `duplicate` does not. */
+let template;
+
 /** The connection could not be opened, was closed, or timed out. */
 export class ConnectionFailed extends Error {
   /**
@@ -66,8 +69,8 @@ export class Connection {
     const encryption = tls ? { ...tlsOptions(host, settings.tls, settings.seedHosts), tls } : {};
     // The library must not reconnect or queue commands, or it could send one twice.
     const socket = { ...encryption, host, port, connectTimeout, reconnectStrategy: false, signal: this.#connecting.signal };
-    const options = { username, password, RESP: 2, disableOfflineQueue: true, disableClientInfo: true, socket };
-    this.#client = createClient(/** @type {import('@redis/client').RedisClientOptions} */ (options));
+    template ??= createClient(/** @type {any} */ ({ RESP: 2, disableOfflineQueue: true, disableClientInfo: true }));
+    this.#client = template.duplicate(/** @type {any} */ ({ username, password, socket }));
     // During the handshake the same error also rejects connect().
     this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
     this.greeting = this.#handshake(connectTimeout);

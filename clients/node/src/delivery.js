@@ -50,7 +50,8 @@ export class Delivery {
   #lease;
   /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
   #loss;
-  #isFailed = false;
+  /** @type {Outcome | undefined} */
+  #outcome;
   /** @type {(outcome: Outcome) => void} */
   #finish = () => {};
 
@@ -95,7 +96,7 @@ export class Delivery {
     });
     clearTimeout(timer);
     this.#lease.stop();
-    this.#isFailed = outcome.failed;
+    this.#outcome = outcome;
     try {
       await (outcome.failed ? this.#giveBack(outcome.error) : this.#acknowledge(textOrBytes(outcome.result)));
     } catch (error) {
@@ -111,7 +112,7 @@ export class Delivery {
    * @returns {boolean} False if the job was given back, so that the new delivery is a regular retry.
    */
   absorb(job) {
-    if (this.#isFailed || this.#state.released === 'nack') return false;
+    if (this.#outcome?.failed || this.#state.released === 'nack') return false;
     this.token = this.#job.token = job.token;
     this.node = job[STATE].node;
     this.#loss = undefined;
@@ -120,6 +121,7 @@ export class Delivery {
 
   /** Asks the handler to end. @param {import('./index.d.ts').AbortReason} reason */
   abort(reason) {
+    if (this.#outcome) return;
     (this.#state.controller ??= new AbortController()).abort(new JobAborted(reason));
   }
 
