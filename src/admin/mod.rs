@@ -31,11 +31,11 @@ pub use info::{
 pub use info_fields::info_manual;
 pub use latency::{Latency, LatencyEvent};
 pub(crate) use metrics::dead_letter_queue_metrics;
-pub(crate) use metrics::tls_metrics;
 pub use metrics::{
     HttpFacts, Metric, MetricKind, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, is_fit_for_label,
     metrics, metrics_table, node_metrics, process_metrics, queue_metrics,
 };
+pub(crate) use metrics::{schedule_metrics, tls_metrics};
 pub use monitor::trace_line;
 pub use redact::{REDACTED, redacted};
 pub use slowlog::{KeptArgs, Slowlog};

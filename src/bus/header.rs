@@ -90,8 +90,10 @@ impl Features {
     pub const MATCHES: Features = Features(64);
     /// Knows which job has a key ([`Message::AskKey`](super::Message::AskKey)).
     pub const KEYS: Features = Features(128);
+    /// Understands the messages that travel inside KEPT: failures, long leases, end reasons, outcomes and forwarded commands.
+    pub const EXTENSIONS: Features = Features(1024);
     /// What this version announces in any case.
-    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128);
+    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024);
     /// All that this version knows.
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 

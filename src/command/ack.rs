@@ -105,10 +105,17 @@ fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 /// For how long ACKJOB … THEN can be repeated though the next job is over.
 const REPEATABLE: Millis = Millis(600_000);
 
-/// ACKJOB id [RESULT data] THEN ADDJOB …
+/// ACKJOB id [TOKEN token] [RESULT data] THEN ADDJOB …
 fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError> {
     let id = arguments::job_id(args.at(1))?.ok_or(CommandError::BadJobId)?;
-    let result: Option<Box<[u8]>> = (then == 4).then(|| args.at(3).into());
+    let (mut result, mut fence): (Option<Box<[u8]>>, _) = (None, None);
+    for at in (2..then).step_by(2) {
+        if args.at(at).eq_ignore_ascii_case(b"TOKEN") {
+            fence = Some(token(args.at(at + 1))?);
+        } else {
+            result = Some(args.at(at + 1).into());
+        }
+    }
     if result.as_ref().is_some_and(|result| result.len() > MAX_RESULT) {
         return Err(CommandError::ResultTooLong);
     }
@@ -124,6 +131,10 @@ fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError>
         }
         _ => return Err(CommandError::ThenForm),
     };
+    if let Some(token) = fence {
+        // The request has no other place for it. The engine takes it out again.
+        next.job.extras.set(crate::types::extras::TOKEN, &token.to_le_bytes());
+    }
     next.unique.once_added = Some(OnceAdded::EndJob { id, result });
     Ok(Request::AddUnique(next))
 }
@@ -131,9 +142,25 @@ fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError>
 /// An ID is never taken for the words RESULT, which stands before the last argument, and THEN.
 fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is_word = |at: usize, word: &[u8]| args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word));
-    if let Some(then) = (2..args.len()).find(|at| is_word(*at, b"THEN")) {
-        let is_one = then == 2 || (then == 4 && is_word(2, b"RESULT"));
-        return if is_one { parse_chain(args, then) } else { Err(CommandError::ThenForm) };
+    let mut then = 2;
+    while then < 6
+        && (is_word(then, b"RESULT") || is_word(then, b"TOKEN"))
+        && !(then == 4 && args.at(2).eq_ignore_ascii_case(args.at(4)))
+    {
+        then += 2;
+    }
+    if is_word(then, b"THEN") {
+        return parse_chain(args, then);
+    }
+    if (2..args.len()).any(|at| is_word(at, b"THEN") && !is_word(at - 1, b"RESULT")) {
+        return Err(CommandError::ThenForm);
+    }
+    if then == 6 && args.len() == 6 && is_word(2, b"RESULT") {
+        if args.at(3).len() > MAX_RESULT {
+            return Err(CommandError::ResultTooLong);
+        }
+        let words: Vec<&[u8]> = args.list_from(1).iter().collect();
+        return fenced(words[0], token(words[4])?, FencedAct::Ack { result: Some(words[2]) });
     }
     let count = args.len();
     let has_result = count >= 3 && args.at(count - 2).eq_ignore_ascii_case(b"RESULT");

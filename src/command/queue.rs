@@ -89,7 +89,7 @@ pub(super) const WORKING: CommandSpec = CommandSpec {
     summary: "Renews a job's lease.",
     args: &[ID],
     options: &WORKING_DOCS,
-    beyond: 2,
+    beyond: 4,
     runs: Runs::InEngine(parse_working),
     ..CommandSpec::BASE
 };

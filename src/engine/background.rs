@@ -8,9 +8,10 @@
 //!
 //! Work that ends early need not be reported. The engine then looks at its work once in vain.
 
-use super::Engine;
-use super::effect::Effects;
-use crate::types::{Millis, UnixMillis};
+use crate::engine::Engine;
+use crate::engine::api::effect::Effects;
+use crate::engine::store::job_scan::ScanSlots;
+use crate::types::UnixMillis;
 
 /// One kind of work.
 struct Work {
@@ -25,123 +26,63 @@ struct Work {
 /// All kinds, in the order in which they are done.
 const ALL: &[Work] = &[
     Work {
-        name: "clients whose time to wait is over",
-        next: |engine| engine.waiters.next_deadline(),
-        go_on: Engine::time_out_waiters,
+        name: "blocked clients",
+        next: |engine| engine.store.rt.blocked.next_deadline(),
+        go_on: Engine::time_out_clients,
     },
     Work {
-        name: "queues whose meeting point moves",
-        next: |engine| engine.meeting_points.has_work().then_some(engine.now + Millis(1)),
-        go_on: Engine::move_meeting_points,
+        name: "delivery",
+        next: |engine| engine.delivery.next_delivery_work(&engine.store),
+        go_on: |engine, out| engine.delivery.do_delivery_work(&mut engine.store, out),
     },
     Work {
-        name: "queues with traffic between nodes",
-        next: |engine| engine.asking.first().map(|(at, _)| *at),
-        go_on: Engine::ask_again,
+        name: "replication",
+        next: |engine| engine.replicator.next_replication_work(&engine.store),
+        go_on: |engine, out| engine.replicator.do_replication_work(&mut engine.store, out),
     },
     Work {
-        name: "the pass over all jobs after something happened to a node",
-        next: |engine| engine.sweep.next_deadline(),
-        go_on: Engine::go_on_sweeping,
-    },
-    Work {
-        name: "jobs that a leaving node gives away",
-        next: |engine| engine.evacuation.next_deadline(engine.jobs.len() > 0),
-        go_on: Engine::go_on_evacuating,
-    },
-    Work {
-        name: "the log's line about expired jobs",
-        next: |engine| engine.losses.next_deadline(),
-        go_on: |engine, _| engine.report_losses(),
-    },
-    Work {
-        name: "the pass over purged jobs",
-        next: |engine| engine.purge_cursor.map(|_| engine.now),
-        go_on: Engine::go_on_purging,
-    },
-    Work {
-        name: "traces whose time is over",
-        next: |engine| engine.traces.next_deadline(),
-        go_on: |engine, _| engine.forget_traces(),
-    },
-    Work {
-        name: "clients that wait for the end of jobs",
-        next: |engine| engine.end_waits.next_deadline(),
-        go_on: Engine::look_for_ends_again,
-    },
-    Work {
-        name: "keys that are looked for",
+        name: "admission",
         next: |engine| engine.searches.next_deadline(),
-        go_on: Engine::search_again,
+        go_on: |engine, out| engine.searches.search_again(&mut engine.store, &mut engine.replicator, out),
     },
     Work {
-        name: "schedules that are due",
-        next: |engine| engine.schedules.next_deadline(),
-        go_on: Engine::run_schedules,
-    },
-    Work { name: "jobs that MOVE moves", next: Engine::next_move, go_on: Engine::go_on_moving },
-    Work {
-        name: "jobs for the MOVE of another node",
-        next: Engine::next_shipment,
-        go_on: Engine::go_on_shipping,
-    },
-    Work { name: "jobs that REPLAY adds", next: Engine::next_replay, go_on: Engine::go_on_replaying },
-    Work {
-        name: "questions about kept jobs",
-        next: |engine| engine.readings.next_deadline(),
-        go_on: Engine::read_without_the_silent,
+        name: "features",
+        next: |engine| engine.features.next_feature_work(&engine.store),
+        go_on: |engine, out| {
+            engine.features.do_feature_work(
+                &mut engine.store,
+                &mut engine.replicator,
+                &mut engine.searches,
+                out,
+            )
+        },
     },
     Work {
-        name: "questions to all nodes",
-        next: |engine| engine.questions.next_deadline(),
-        go_on: Engine::answer_without_the_silent,
+        name: "other nodes",
+        next: |engine| engine.store.nodes.next_deadline(),
+        go_on: Engine::tick_nodes,
     },
     Work {
-        name: "orders about all jobs that are looked for",
-        next: |engine| engine.orders.next_deadline(),
-        go_on: Engine::go_on_with_orders,
-    },
-    Work {
-        name: "questions about groups",
-        next: |engine| engine.grouping.next_deadline(),
-        go_on: Engine::go_on_grouping,
-    },
-    Work {
-        name: "bound queues that may be idle",
-        next: |engine| engine.subscriptions.next_deadline(),
-        go_on: Engine::look_at_subscriptions,
-    },
-    Work {
-        name: "jobs of new tenants that are not counted",
-        next: |engine| engine.tenants.are_counting().then_some(engine.now),
-        go_on: |engine, _| engine.go_on_counting(),
-    },
-    Work { name: "other nodes", next: |engine| engine.nodes.next_deadline(), go_on: Engine::tick_nodes },
-    Work {
-        name: "policies that are not stored",
-        next: |engine| engine.storing_policies.due(),
-        go_on: Engine::save_changed_nodes,
+        name: "the store",
+        next: |engine| engine.store.next_store_work(),
+        go_on: |engine, out| engine.store.do_store_work(out),
     },
 ];
 
 impl Engine {
-    /// There is background work that must go on at this time, if not before.
-    #[inline]
-    pub(super) fn work_by(&mut self, at: UnixMillis) {
-        self.work_at = self.work_at.min(at);
-    }
-
     /// Does the background work that is due.
-    pub(super) fn work_in_background(&mut self, out: &mut Effects) {
+    pub(crate) fn work_in_background(&mut self, out: &mut Effects) {
+        self.store.scan_slots = ScanSlots::FULL;
         for work in ALL {
             (work.go_on)(self, out);
         }
+        self.deliver_events(out);
         self.plan_work();
     }
 
     /// Finds out anew when background work must go on.
-    pub(super) fn plan_work(&mut self) {
-        self.work_at = self.next_work().map_or(UnixMillis::NEVER, |(at, _)| at);
+    pub(crate) fn plan_work(&mut self) {
+        self.store.rt.work_at = self.next_work().map_or(UnixMillis::NEVER, |(at, _)| at);
     }
 
     /// The kind of work that must go on first, and when.
@@ -150,21 +91,32 @@ impl Engine {
     }
 
     /// Looks whether there is work that was not announced.
-    pub(super) fn audit_work(&self) -> Result<(), String> {
+    pub(crate) fn audit_work(&self) -> Result<(), String> {
         match self.next_work() {
-            Some((at, name)) if at.max(self.now) < self.work_at => {
-                Err(format!("{name}: due at {at:?}, but the engine looks at {:?}", self.work_at))
+            Some((at, name)) if at.max(self.store.rt.now) < self.store.rt.work_at => {
+                Err(format!("{name}: due at {at:?}, but the engine looks at {:?}", self.store.rt.work_at))
             }
             _ => Ok(()),
         }
+    }
+
+    /// Compares index, slab, lanes, timers, waiting clients, nodes and the memory account with each other.
+    ///
+    /// An error says which two things contradict each other; it is always a defect of the engine.
+    pub fn audit(&self) -> Result<(), String> {
+        self.store.audit_store()?;
+        self.replicator.audit_pending(&self.store)?;
+        self.delivery.audit_waiters(&self.store)?;
+        self.audit_work()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{EngineSettings, Seed};
     use super::*;
     use crate::bus::NodesConf;
+    use crate::engine::Seed;
+    use crate::engine::api::settings::EngineSettings;
     use crate::types::NodeId;
 
     #[test]
@@ -173,9 +125,15 @@ mod tests {
         let nodes = NodesConf::alone(NodeId::from_bytes([1; 20]), 7711);
         let mut engine = Engine::new(EngineSettings::default(), &nodes, Seed([1; 32]), now);
         assert_eq!((engine.next_deadline(), engine.audit()), (None, Ok(())), "a new node has nothing to do");
-        engine.purge_cursor = Some(0);
+        engine.features.purges.queues_were_purged(
+            &mut engine.store,
+            &mut engine.replicator,
+            b"q",
+            &mut Effects::new(),
+        );
+        engine.store.rt.work_at = UnixMillis::NEVER;
         assert!(engine.audit().is_err());
-        engine.work_by(now);
+        engine.store.rt.work_by(now);
         assert_eq!((engine.next_deadline(), engine.audit()), (Some(now), Ok(())));
         engine.advance(now, &mut Effects::new());
         assert_eq!((engine.next_deadline(), engine.audit()), (None, Ok(())), "it is done");

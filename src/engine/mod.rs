@@ -14,121 +14,62 @@
 //!
 //! [`Engine::audit`] recounts everything that the parts keep twice.
 
-mod ack;
-mod add;
-mod arbitration;
-mod audit;
-mod awake_wheel;
+mod admission;
+mod api;
+
 mod background;
-mod batch;
-mod blocking;
 mod cluster;
-mod demand;
-mod desk;
-mod effect;
-mod end_waits;
-mod evacuation;
-mod failing;
-mod federation;
-mod global;
-mod groups;
-mod inbox;
-mod input;
-mod inspect;
-mod job;
-mod job_table;
-mod kept;
-mod key_index;
-mod life;
-mod matching;
-mod membership;
-mod memory;
-mod moving;
-mod orders;
-mod outbox;
-mod overflow;
-mod patterns;
-mod pending;
-mod permits;
-mod persist;
-mod pieces;
-mod placement;
-mod policy;
-mod prepared;
-mod purge;
-mod queue;
-mod queue_table;
-mod recently_removed;
-mod recovery;
-mod replay;
-mod replica;
+mod delivery;
+mod features;
 mod replication;
-mod reply;
-mod request;
-mod requeue;
-mod restore;
 #[cfg(test)]
+#[path = "tests/restore_tests.rs"]
 mod restore_tests;
-mod scan;
-mod schedules;
-mod settings;
-mod subscriptions;
-mod successor;
-mod sweep;
-mod tenants;
-mod topics;
-mod traces;
-mod unique;
+mod router;
+mod runtime;
+mod store;
 mod view;
 
-use std::collections::BTreeSet;
+use super::bus::NodesConf;
+use super::types::{NodeId, UnixMillis};
+use admission::add;
+use admission::unique::Searches;
+use delivery::Delivery;
+use features::bulk::purge;
+use features::query::{dashboard, inspect, scan};
+use features::{FeatureSet, qconf, retry, timers, topics, worker};
+use replication::Replicator;
+use runtime::Runtime;
+use store::Store;
+use store::phase::Phase;
 
-use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
-
-use crate::bus::NodesConf;
-use crate::types::{Ctime, Ended, NodeId, UnixMillis};
-use awake_wheel::AwakeWheel;
-use batch::Batches;
-use blocking::Waiters;
-use cluster::Cluster;
-use end_waits::EndWaits;
-use evacuation::Evacuation;
-use job::QueueId;
-use job_table::JobTable;
-use life::{Cause, Losses};
-use matching::MeetingPoints;
-use memory::Memory;
-use pending::Pending;
-use persist::Persist;
-use queue_table::QueueTable;
-use recently_removed::RecentlyRemoved;
-use recovery::Recovery;
-use restore::Restoring;
-use schedules::Schedules;
-use sweep::Sweep;
-use traces::Traces;
-use unique::Searches;
-
-pub use effect::{BodyRef, Effect, Effects, Image, Images, JobRow, Outgoing, Rows, SendTo, Siblings};
-pub use input::{ClientId, Control, HandedJob, Input, LinkId, PeerLinkId, Via};
-pub use memory::{MemoryLevel, MemoryUse};
-pub use persist::{Hold, Persistence, Walk};
-pub use policy::{Policy, PolicyField, UserRules, UsersChange, policy_manual};
-pub use reply::{
+pub use admission::unique::KeyTotals;
+pub use api::effect::{
+    BodyRef, Effect, Effects, Hold, Image, Images, JobRow, Outgoing, Rows, SendTo, Siblings,
+};
+pub use api::input::{
+    ClientId, Control, HandedJob, Input, LinkId, PeerLinkId, Persistence, UserRules, UsersChange, Via,
+};
+pub use api::policy::{Policy, PolicyField, policy_manual};
+pub use api::reply::{
     ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
     Refusal, Reply, ScheduleDetails,
 };
-pub use request::{
+pub use api::request::{
     ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, Failure, Fenced, FencedAct,
     GetByPattern, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs, OnceAdded,
     Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Replication, Request, ScanBudget, TopicRequest,
     Unique, Wait, WaitJob, With,
 };
-pub use restore::Requeueing;
-pub use schedules::{CronRequest, Missed, Schedule, TimingError};
-pub use settings::{EngineSettings, EvictionPolicy};
-pub use unique::KeyTotals;
+pub use api::schedule::{
+    CronRequest,
+    definition::{Missed, Schedule},
+    timing::TimingError,
+};
+pub use api::settings::{EngineSettings, EvictionPolicy};
+pub use store::journal::Walk;
+pub use store::memory::{MemoryLevel, MemoryUse};
+pub use store::restore::Requeueing;
 
 /// Where all of an engine's chance comes from.
 #[derive(Clone, Copy, Debug)]
@@ -136,75 +77,11 @@ pub struct Seed(pub [u8; 32]);
 
 /// One node's jobs, queues and knowledge of the cluster.
 pub struct Engine {
-    settings: EngineSettings,
-    now: UnixMillis,
-    nodes: Cluster,
-    jobs: JobTable,
-    queues: QueueTable,
-    waiters: Waiters,
-    /// Queues of other nodes that clients want by a pattern.
-    patterns: patterns::Patterns,
-    /// Clients that wait for the copies of their job.
-    pending: Pending,
-    /// Jobs that were added together, and wait for each other.
-    batches: Batches,
-    traces: Traces,
-    /// Clients that wait for the end of jobs.
-    end_waits: EndWaits,
-    /// Keys that clients want jobs for.
+    store: Store,
+    replicator: Replicator,
+    delivery: Delivery,
     searches: Searches,
-    schedules: Schedules,
-    grouping: groups::Grouping,
-    subscriptions: subscriptions::Subscriptions,
-    /// Queues, by the time when it is looked at their traffic between nodes again.
-    asking: BTreeSet<(UnixMillis, QueueId)>,
-    meeting_points: MeetingPoints,
-    recently_removed: RecentlyRemoved,
-    /// Jobs that an operator has ended while workers may have had them.
-    cancelled: RecentlyRemoved,
-    /// Jobs of which this node has recently refused a copy.
-    refused_copies: RecentlyRemoved,
-    /// Where the pass goes on that looks for purged jobs, if there is one.
-    purge_cursor: Option<u64>,
-    /// What clients ask about all nodes.
-    questions: global::Questions,
-    orders: orders::Orders,
-    /// What MOVE was told to do.
-    moves: Vec<moving::Task>,
-    /// What the MOVEs of other nodes have asked for.
-    shipments: Vec<moving::Shipment>,
-    /// What REPLAY was told to do, and the number of the last task.
-    replays: Vec<replay::Task>,
-    last_replay: u64,
-    /// What is asked about kept jobs.
-    readings: kept::Readings,
-    sweep: Sweep,
-    evacuation: Evacuation,
-    wheel: AwakeWheel,
-    /// Until then there is no background work to do.
-    work_at: UnixMillis,
-    memory: Memory,
-    /// How many jobs are in each state, by [`JobState`].
-    in_state: [u64; 4],
-    ended: Ended,
-    losses: Losses,
-    /// Cryptographic, for job and node IDs, which nobody must be able to guess.
-    ids: StdRng,
-    /// For everything else, so that one more draw here does not change every ID of a test.
-    chance: StdRng,
-    last_ctime: Ctime,
-    /// Queues of which something has changed in this step that may concern clients or nodes that wait, in that order.
-    ready: Vec<QueueId>,
-    /// Queues of the GETJOB at hand; kept for its capacity.
-    visited: Vec<QueueId>,
-    persist: Persist,
-    restoring: Restoring,
-    /// What is told to be appended is not written at the moment.
-    disk_fails: bool,
-    recovery: Recovery,
-    storing_policies: policy::Storing,
-    users: policy::UserRows,
-    tenants: tenants::Tenants,
+    features: FeatureSet,
 }
 
 /// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
@@ -213,153 +90,148 @@ const TIMERS_PER_ADVANCE: usize = 1000;
 impl Engine {
     /// An engine without jobs. `nodes` is what the node table of the last run says, or [`NodesConf::alone`].
     pub fn new(settings: EngineSettings, nodes: &NodesConf, seed: Seed, now: UnixMillis) -> Engine {
-        let mut ids = StdRng::from_seed(seed.0);
-        let mut chance_seed = seed.0;
-        // Any other seed will do, as long as it follows from the first.
-        chance_seed.iter_mut().for_each(|byte| *byte = !*byte);
-        let table_seed = ids.next_u64();
+        let (rt, table_seed) = Runtime::new(settings, seed.0, now);
         let mut engine = Engine {
-            settings,
-            now,
-            nodes: Cluster::new(nodes, table_seed, now),
-            jobs: JobTable::new(table_seed),
-            queues: QueueTable::new(table_seed),
-            waiters: Waiters::new(table_seed),
-            patterns: patterns::Patterns::default(),
-            pending: Pending::new(table_seed),
-            batches: Batches::default(),
-            traces: Traces::default(),
-            end_waits: EndWaits::default(),
+            store: Store::new(rt, nodes, table_seed),
+            replicator: Replicator::new(table_seed),
+            delivery: Delivery::default(),
             searches: Searches::default(),
-            schedules: Schedules::default(),
-            grouping: groups::Grouping::default(),
-            subscriptions: subscriptions::Subscriptions::default(),
-            asking: BTreeSet::new(),
-            meeting_points: MeetingPoints::default(),
-            recently_removed: RecentlyRemoved::new(table_seed),
-            refused_copies: RecentlyRemoved::new(table_seed),
-            cancelled: RecentlyRemoved::for_workers(table_seed),
-            purge_cursor: None,
-            questions: global::Questions::default(),
-            orders: orders::Orders::default(),
-            moves: Vec::new(),
-            shipments: Vec::new(),
-            replays: Vec::new(),
-            last_replay: 0,
-            readings: kept::Readings::default(),
-            sweep: Sweep::default(),
-            evacuation: Evacuation::default(),
-            wheel: AwakeWheel::new(now),
-            work_at: UnixMillis::NEVER,
-            memory: Memory::default(),
-            in_state: [0; 4],
-            ended: Ended::default(),
-            losses: Losses::default(),
-            ids,
-            chance: StdRng::from_seed(chance_seed),
-            last_ctime: Ctime::default(),
-            ready: Vec::new(),
-            visited: Vec::new(),
-            persist: Persist::default(),
-            restoring: Restoring::default(),
-            disk_fails: false,
-            recovery: Recovery::default(),
-            storing_policies: policy::Storing::default(),
-            users: policy::UserRows::default(),
-            tenants: tenants::Tenants::default(),
+            features: FeatureSet::default(),
         };
-        engine.load_policies(nodes);
-        engine.note_able_nodes();
-        if engine.nodes.is_leaving() {
-            engine.begin_evacuation();
-        }
+        engine.deliver_events(&mut Effects::new());
         engine.plan_work();
         engine
     }
 
     /// Takes in one thing that happened.
     pub fn step(&mut self, now: UnixMillis, input: Input<'_>, out: &mut Effects) {
-        self.now = self.now.max(now);
+        self.store.rt.now = self.store.rt.now.max(now);
         match input {
-            // What is asked for with every job has a short way. GETJOB comes first, since it needs no memory.
+            // What is asked for with every job has a short way. GETJOB needs no memory, and ADDJOB checks it itself.
             Input::Request { client, request: Request::GetJob(request) } => {
-                self.get_job(client, &request, out);
+                self.delivery.get_job(&mut self.store, client, &request, out);
+            }
+
+            Input::Request { client, request: Request::AddJob(request) } => {
+                add::add_job(&mut self.store, &mut self.replicator, client, request, out);
             }
             Input::Request { client, ref request } if self.lacks_memory_for(client, request, out) => {}
-            Input::Request { client, request: Request::AddJob(request) } => {
-                self.add_job(client, request, out);
-            }
             Input::Request { client, request: Request::AckJob { ids, result } } => {
-                let reply = self.ack_jobs(ids, result, out);
+                let reply = self.replicator.ack_jobs(&mut self.store, ids, result, out);
                 out.reply(client, reply);
             }
             input => self.take_other(input, out),
         }
         self.settle(out);
-        self.save_changed_nodes(out);
-        self.remember(out);
+        self.store.save_changed_nodes(out);
+        self.store.remember(out);
+    }
+
+    /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
+    pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
+        self.store.rt.now = self.store.rt.now.max(now);
+        for _ in 0..TIMERS_PER_ADVANCE {
+            let Some(job) = self.store.wheel.pop_due(&mut self.store.jobs, self.store.rt.now) else { break };
+            timers::on_timer(&mut self.store, &mut self.replicator, job, out);
+        }
+        if self.store.rt.work_at <= self.store.rt.now {
+            self.work_in_background(out);
+        }
+        self.settle(out);
+        self.store.retire_idle_queues();
+        self.store.save_changed_nodes(out);
+        self.store.remember(out);
+    }
+
+    /// When [`Engine::advance`] must be called at the latest; exact or early, never late.
+    pub fn next_deadline(&self) -> Option<UnixMillis> {
+        let work = (!self.store.rt.work_at.is_never()).then_some(self.store.rt.work_at);
+        [self.store.wheel.next_deadline(), work, self.store.next_idle_check()].into_iter().flatten().min()
+    }
+
+    /// How many jobs this node knows, in any state. A leaving node also counts the outcomes of finished jobs that it has yet
+    /// to hand over, so it can be stopped at zero.
+    pub fn job_count(&self) -> usize {
+        self.store.jobs.len() + self.replicator.outcomes_to_hand_over(&self.store)
+    }
+
+    /// How many of them are in each state, in the order of [`JobState::ALL`].
+    pub fn job_counts(&self) -> [u64; 4] {
+        let mut counts = [0; 4];
+        for phase in Phase::ALL {
+            counts[phase.state() as usize] += self.store.count_in(phase);
+        }
+        counts
+    }
+
+    /// How many queues exist, empty ones included.
+    pub fn queue_count(&self) -> usize {
+        self.store.queues.len()
+    }
+
+    /// How many clients wait for a job, or for copies of theirs.
+    pub fn blocked_count(&self) -> usize {
+        self.store.rt.blocked.len()
+    }
+
+    /// Whether this client waits for an answer.
+    pub fn is_blocked(&self, client: ClientId) -> bool {
+        self.store.rt.blocked.waits_for(client).is_some()
+    }
+
+    /// Whether no other node is a member.
+    pub fn is_alone(&self) -> bool {
+        self.store.nodes.is_alone()
+    }
+
+    /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
+    pub fn looks_for_nodes(&self) -> bool {
+        self.store.nodes.is_alone() || self.store.nodes.misses_members()
+    }
+
+    /// This node's identity.
+    pub fn me(&self) -> NodeId {
+        self.store.nodes.me()
+    }
+
+    /// All records were taken in: queues what is to be queued, and sets the timers. Returns how many jobs were queued.
+    pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
+        let queued = self.store.requeue_restored(now, requeueing);
+        // Nobody is connected yet, so there are no effects.
+        self.deliver_events(&mut Effects::new());
+        queued
     }
 
     fn take_other(&mut self, input: Input<'_>, out: &mut Effects) {
         match input {
             Input::Request { client, request } => self.request(client, request, out),
             Input::ClientGone { client } => self.client_gone(client, out),
-            Input::NotReached { jobs } => jobs.iter().for_each(|job| self.take_back(job, out)),
+            Input::NotReached { jobs } => jobs.iter().for_each(|job| self.store.take_back(job, out)),
             Input::LinkUp { link } => self.link_up(link, out),
             Input::LinkDown { link } => self.link_down(link, out),
             Input::Message { via, header, message } => self.message(via, header, message, out),
             Input::Control(Control::Seeds(seeds)) => self.meet_seeds(seeds, out),
             Input::Control(Control::Settings(settings)) => {
-                self.settings = settings;
-                self.relieve_memory();
+                self.store.rt.settings = settings;
+                self.store.relieve_memory();
             }
-            Input::Control(Control::ShellMemory(bytes)) => self.memory.shell = bytes,
-            Input::Control(Control::Persist(persistence)) => self.set_persistent(persistence),
-            Input::Control(Control::Users(change)) => self.change_users(*change, out),
-            Input::Control(Control::BusClosed(is_closed)) => self.users.are_shared = is_closed,
-            Input::Control(Control::RecordsLost) => self.records_were_lost(out),
-            Input::Control(Control::DiskFailing(fails)) => self.disk_fails = fails,
-            Input::Control(Control::WallClock { ahead }) => self.persist.set_wall_clock(ahead),
+            Input::Control(Control::ShellMemory(bytes)) => self.store.memory.shell = bytes,
+            Input::Control(Control::Persist(persistence)) => self.store.set_persistent(persistence),
+            Input::Control(Control::Users(change)) => self.store.change_users(*change, out),
+            Input::Control(Control::BusClosed(is_closed)) => self.store.users.are_shared = is_closed,
+            Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.store, out),
+            Input::Control(Control::DiskFailing(fails)) => self.store.disk_fails = fails,
+            Input::Control(Control::WallClock { ahead }) => self.store.journal.set_wall_clock(ahead),
         }
     }
 
-    /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
-    pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
-        self.now = self.now.max(now);
-        for _ in 0..TIMERS_PER_ADVANCE {
-            let Some(job) = self.wheel.pop_due(&mut self.jobs, self.now) else { break };
-            self.on_timer(job, out);
-        }
-        if self.work_at <= self.now {
-            self.work_in_background(out);
-        }
-        self.settle(out);
-        self.retire_idle_queues();
-        self.save_changed_nodes(out);
-        self.remember(out);
-    }
-
-    /// When [`Engine::advance`] must be called at the latest; exact or early, never late.
-    pub fn next_deadline(&self) -> Option<UnixMillis> {
-        let work = (!self.work_at.is_never()).then_some(self.work_at);
-        [self.wheel.next_deadline(), work, self.next_idle_check()].into_iter().flatten().min()
-    }
-
-    /// Makes room if memory is short. True if there is none for what this request adds, and its client was told.
+    /// Frees memory if it is short. True if that was not enough for a request that needs some, and its client was told.
+    ///
+    /// Requests that add jobs are left to admission.
     fn lacks_memory_for(&mut self, client: ClientId, request: &Request<'_>, out: &mut Effects) -> bool {
-        if !self.is_short_of_memory() {
-            return false;
-        }
-        self.relieve_memory();
-        let adds = matches!(
-            request,
-            Request::AddJob(_)
-                | Request::AddJobs(_)
-                | Request::AddUnique(_)
-                | Request::Enqueue { .. }
-                | Request::Nack { .. }
-        ) || matches!(request, Request::Cron(cron) if matches!(**cron, CronRequest::Run { .. }));
-        let is_refused = adds && self.is_short_of_memory();
+        let is_refused = self.store.is_short_of_memory()
+            && !self.store.free_memory()
+            && matches!(request, Request::Enqueue { .. } | Request::Nack { .. });
         if is_refused {
             out.reply(client, Reply::Refused(Refusal::OutOfMemory));
         }
@@ -371,134 +243,137 @@ impl Engine {
             Request::AddJob(_) | Request::GetJob(_) | Request::AckJob { .. } => {
                 unreachable!("a step sees to them itself")
             }
-            Request::AddJobs(request) => return self.add_jobs(client, *request, out),
-            Request::AddUnique(request) => return self.add_unique(Some(client), *request, out),
-            Request::Key(request) => return self.ask_about_key(client, &request),
-            Request::Cron(request) => return self.cron(client, &request, out),
-            Request::WaitJob(request) => return self.wait_job(client, &request, out),
-            Request::FastAck { ids } => self.fast_ack_jobs(ids, out),
-            Request::DelJob { ids } => self.delete_jobs(ids, out),
-            Request::Enqueue { ids } => self.enqueue_jobs(ids, Cause::Command, out),
-            Request::Nack { ids, failure } => self.nack_jobs(ids, failure, out),
-            Request::Fenced(request) => self.fenced(&request, out),
-            Request::Dequeue { ids } => self.dequeue_jobs(ids),
-            Request::Working { id, lease } => self.working(id, lease, out),
-            Request::Show { id, worker: false } => self.show(id),
-            Request::Show { id, worker: true } => self.show_with_worker(id),
-            Request::QLen { queue } => self.queue_len(queue),
-            Request::QPeek { queue, count } => self.peek(queue, count, out),
-            Request::QStat { queue } => self.queue_stat(queue),
-            Request::QScan(request) => self.scan_queues(&request),
-            Request::JScan(request) => self.scan_jobs(&request),
-            Request::Pause { queue, change, broadcast } => self.pause(queue, change, broadcast, out),
-            Request::QConf(request) => self.qconf(request, out),
-            Request::Global(request) => return self.ask_all_nodes(client, request, out),
-            Request::GetByPattern(request) => return self.get_by_pattern(client, &request, out),
-            Request::ReadKept(request) => return self.read_kept(client, &request, out),
-            Request::Replay { queue, what } => self.replay(queue, *what, out),
-            Request::Topic(request) => self.topic(request, out),
-            Request::AskPiece(asked) => return self.ask_piece(&asked, out),
-            Request::Order { order, search } => return self.order(client, order, &search, out),
-            Request::Move { from, what } => self.move_jobs(from, &what, out),
-            Request::QPurge { queue, filter } => self.purge(queue, filter.as_deref(), out),
-            Request::Cancel { ids } => self.cancel_jobs(ids, out),
+            Request::AddJobs(request) => {
+                return add::add_jobs(&mut self.store, &mut self.replicator, client, *request, out);
+            }
+            Request::AddUnique(request) => {
+                return self.searches.add_unique(
+                    &mut self.store,
+                    &mut self.replicator,
+                    Some(client),
+                    *request,
+                    out,
+                );
+            }
+            Request::Key(request) => return self.searches.ask_about_key(&mut self.store, client, &request),
+            Request::WaitJob(request) => {
+                return self.features.end_waits.wait_job(&mut self.store, client, &request, out);
+            }
+            Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
+            Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),
+            Request::Enqueue { ids } => worker::enqueue_jobs(&mut self.store, &mut self.replicator, ids, out),
+            Request::Nack { ids, failure } => {
+                retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, out)
+            }
+            Request::Fenced(request) => {
+                return self.features.forwards.fenced(
+                    &mut self.store,
+                    &mut self.replicator,
+                    client,
+                    &request,
+                    out,
+                );
+            }
+            Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.store, ids),
+            Request::Working { id, lease } => worker::working(&mut self.store, id, lease, out),
+            Request::GetByPattern(request) => {
+                return self.delivery.get_by_pattern(&mut self.store, client, &request, out);
+            }
+            Request::Cancel { ids } => self.replicator.cancel_jobs(&mut self.store, ids, out),
             Request::Hello => self.hello(),
             Request::Cluster(request) => return self.cluster(client, request, out),
             Request::FlushAll => {
                 self.flush(out);
                 Reply::Ok
             }
+            Request::Cron { .. }
+            | Request::Pause { .. }
+            | Request::QConf { .. }
+            | Request::Global { .. }
+            | Request::ReadKept { .. }
+            | Request::Replay { .. }
+            | Request::Topic { .. }
+            | Request::AskPiece { .. }
+            | Request::Order { .. }
+            | Request::Move { .. }
+            | Request::QPurge { .. } => return self.queue_request(client, request, out),
+            Request::Show { .. }
+            | Request::QLen { .. }
+            | Request::QPeek { .. }
+            | Request::QStat { .. }
+            | Request::QScan { .. }
+            | Request::JScan { .. } => self.query(request, out),
         };
         out.reply(client, reply);
     }
 
-    /// Forgets all jobs and queues, and what queues are told; clients waiting for a job are told that there is none.
-    fn flush(&mut self, out: &mut Effects) {
-        for client in self.waiters.drain() {
-            out.reply(client, Reply::NoJob);
+    /// Requests about whole queues, their policies and schedules.
+    fn queue_request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
+        let reply = match request {
+            Request::Cron(request) => {
+                return self.features.schedules.cron(
+                    &mut self.store,
+                    &mut self.replicator,
+                    &mut self.searches,
+                    client,
+                    &request,
+                    out,
+                );
+            }
+            Request::Pause { queue, change, broadcast } => {
+                qconf::pause(&mut self.store, queue, change, broadcast, out)
+            }
+            Request::QConf(request) => qconf::qconf(&mut self.store, request, out),
+            Request::Global(request) => {
+                return self.features.questions.ask_all_nodes(&mut self.store, client, request, out);
+            }
+            Request::ReadKept(request) => {
+                return self.features.readings.read_kept(&mut self.store, client, &request, out);
+            }
+            Request::Replay { queue, what } => {
+                return self.features.replays.replay(
+                    &mut self.store,
+                    &mut self.replicator,
+                    &mut self.searches,
+                    &mut self.features.readings,
+                    client,
+                    queue,
+                    *what,
+                    out,
+                );
+            }
+            Request::Topic(request) => topics::topic(&mut self.store, request, out),
+            Request::AskPiece(asked) => return dashboard::ask_piece(&mut self.store, &asked, out),
+            Request::Order { order, search } => {
+                return self.features.bulk.begin_bulk(
+                    &mut self.store,
+                    &mut self.replicator,
+                    Some(client),
+                    order,
+                    &search,
+                    out,
+                );
+            }
+            Request::Move { from, what } => {
+                self.features.moves.move_jobs(&mut self.store, &mut self.replicator, from, &what, out)
+            }
+            Request::QPurge { queue, filter } => purge::purge(&mut self.store, queue, filter.as_deref(), out),
+            _ => unreachable!("the caller has handled the others"),
+        };
+        out.reply(client, reply);
+    }
+
+    /// Requests that only read this node.
+    fn query(&self, request: Request<'_>, out: &mut Effects) -> Reply {
+        match request {
+            Request::Show { id, worker: false } => self.store.show(id),
+            Request::Show { id, worker: true } => inspect::show_with_worker(&self.store, id),
+            Request::QLen { queue } => inspect::queue_len(&self.store, queue),
+            Request::QPeek { queue, count } => inspect::peek(&self.store, queue, count, out),
+            Request::QStat { queue } => inspect::queue_stat(&self.store, queue),
+            Request::QScan(request) => scan::scan_queues(&self.store, &request),
+            Request::JScan(request) => scan::scan_jobs(&self.store, &request),
+            _ => unreachable!("the caller has handled the others"),
         }
-        for client in
-            self.pending.drain().into_iter().chain(self.searches.drain()).chain(self.batches.drain())
-        {
-            out.reply(client, Reply::Refused(Refusal::GoneBeforeReplicated));
-        }
-        self.flush_jobs();
-        self.forget_policies();
-        self.flushed();
-    }
-
-    fn flush_jobs(&mut self) {
-        self.asking.clear();
-        self.ready.clear();
-        self.meeting_points.forget_queues();
-        self.recently_removed.clear();
-        self.cancelled.clear();
-        self.refused_copies.clear();
-        self.traces.clear();
-        self.grouping.clear();
-        self.purge_cursor = None;
-        self.moves.clear();
-        self.replays.clear();
-        self.sweep.clear_jobs();
-        self.wheel.clear();
-        self.jobs.clear();
-        self.queues.clear();
-        self.memory.forget_jobs();
-        self.tenants.forget_jobs();
-        self.in_state = [0; 4];
-    }
-
-    /// How many jobs this node knows, in any state.
-    pub fn job_count(&self) -> usize {
-        self.jobs.len()
-    }
-
-    /// How many of them are in each state, in the order of [`JobState::ALL`].
-    pub fn job_counts(&self) -> [u64; 4] {
-        self.in_state
-    }
-
-    /// How many queues exist, empty ones included.
-    pub fn queue_count(&self) -> usize {
-        self.queues.len()
-    }
-
-    /// How many clients wait for a job, or for copies of theirs.
-    pub fn blocked_count(&self) -> usize {
-        self.waiters.len()
-            + self.pending.len()
-            + self.batches.len()
-            + self.end_waits.len()
-            + self.questions.len()
-            + self.readings.len()
-            + self.orders.len()
-            + self.searches.len()
-    }
-
-    /// Whether this client waits for an answer.
-    pub fn is_blocked(&self, client: ClientId) -> bool {
-        self.waiters.contains(client)
-            || self.pending.contains(client)
-            || self.batches.of_client(client).is_some()
-            || self.end_waits.contains(client)
-            || self.questions.contains(client)
-            || self.readings.contains(client)
-            || self.orders.contains(client)
-            || self.searches.contains(client)
-    }
-
-    /// Whether no other node is a member.
-    pub fn is_alone(&self) -> bool {
-        self.nodes.is_alone()
-    }
-
-    /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
-    pub fn looks_for_nodes(&self) -> bool {
-        self.nodes.is_alone() || self.nodes.misses_members()
-    }
-
-    /// This node's identity.
-    pub fn me(&self) -> NodeId {
-        self.nodes.me()
     }
 }

@@ -1,90 +1,206 @@
 //! What the shell may look at between two steps, without a request: queues in pieces, one queue, one job, the members.
 
-use super::Engine;
-use super::job::QueueId;
-use super::queue::Queue;
-use super::reply::{JobDetails, QueueFacts};
-use crate::bus::NodesConf;
+use crate::aof::Record;
+use crate::bus::{Message, NodesConf};
+use crate::engine::Engine;
+use crate::engine::admission::unique::KeyTotals;
+use crate::engine::api::input::UserRules;
+use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
+use crate::engine::features::query::dashboard;
+use crate::engine::features::schedules;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::journal::Walk;
+use crate::engine::store::memory::{MemoryLevel, MemoryUse};
+use crate::engine::store::queue::Queue;
 use crate::types::extras::ENDED_IN;
-use crate::types::{JobId, UnixMillis};
+use crate::types::{Ended, JobId, NodeId};
 
 impl Engine {
     /// Shows the queues in `slots` slots from `from` on. Returns where to go on; `None` means that this was the end. A
     /// queue that exists throughout is seen once.
     pub fn queues_from(&self, from: usize, slots: usize, mut see: impl FnMut(QueueFacts)) -> Option<usize> {
-        let end = from.saturating_add(slots).min(self.queues.slots());
+        let end = from.saturating_add(slots).min(self.store.queues.slots());
         for slot in from..end {
-            if let Some((id, queue)) = self.queues.slot(slot) {
+            if let Some((id, queue)) = self.store.queues.slot(slot) {
                 see(self.facts_of(id, queue));
             }
         }
-        (end < self.queues.slots()).then_some(end)
+        (end < self.store.queues.slots()).then_some(end)
     }
 
     /// One queue; `None` if it does not exist.
     pub fn queue_facts(&self, name: &[u8]) -> Option<QueueFacts> {
-        let (id, queue) = self.queues.find_queue(name)?;
+        let (id, queue) = self.store.queues.find_queue(name)?;
         Some(self.facts_of(id, queue))
     }
 
     /// The next jobs of a queue, at most `count`, in the order of QPEEK.
     pub fn next_jobs(&self, name: &[u8], count: usize) -> Vec<JobDetails> {
-        let Some((_, queue)) = self.queues.find_queue(name) else { return Vec::new() };
-        queue.iter(&self.jobs).take(count).map(|index| self.job_details(&self.jobs[index])).collect()
+        let Some((_, queue)) = self.store.queues.find_queue(name) else { return Vec::new() };
+        queue
+            .iter(&self.store.jobs)
+            .take(count)
+            .map(|index| self.store.job_details(&self.store.jobs[index]))
+            .collect()
     }
 
     /// A job, in whatever state; `None` if this node does not know it.
     pub fn job(&self, id: &JobId) -> Option<JobDetails> {
-        self.jobs.find(id).map(|index| self.job_details(&self.jobs[index]))
+        self.store.jobs.find(id).map(|index| self.store.job_details(&self.store.jobs[index]))
     }
 
     /// The queue that a job is in or has ended in, if this node knows it.
     pub fn queue_of(&self, id: &JobId) -> Option<&[u8]> {
-        let of_job = self.jobs.find(id).and_then(|index| self.queue_name_of(&self.jobs[index]));
-        of_job.or_else(|| self.traces.get(id)?.extras.get(ENDED_IN))
+        let of_job =
+            self.store.jobs.find(id).and_then(|index| self.store.queue_name_of(&self.store.jobs[index]));
+        of_job.or_else(|| self.store.outcomes.get(id)?.extras.get(ENDED_IN))
     }
 
     /// The nodes that this one knows, as CLUSTER NODES shows them.
     pub fn known_nodes(&self) -> NodesConf {
-        self.nodes_shown()
+        self.store.nodes_shown()
     }
 
     /// Whether this node is leaving its cluster.
     pub fn is_leaving(&self) -> bool {
-        self.nodes.is_leaving()
-    }
-
-    /// When the first job of a queue was created.
-    pub(super) fn oldest_in(&self, queue: &Queue) -> Option<UnixMillis> {
-        queue.oldest(&self.jobs).map(|index| self.jobs[index].ctime.millis())
+        self.store.nodes.is_leaving()
     }
 
     fn facts_of(&self, id: QueueId, queue: &Queue) -> QueueFacts {
         QueueFacts {
-            name: self.queues.name(id).into(),
+            name: self.store.queues.name(id).into(),
             len: queue.len() as u64,
             blocked: queue.line.len(),
             jobs_in: queue.jobs_in,
             jobs_out: queue.jobs_out,
-            in_flight: self.queues.in_flight(id),
+            in_flight: self.store.queues.in_flight(id),
             moved: queue.moved(),
-            oldest: self.oldest_in(queue),
+            oldest: self.store.oldest_in(queue),
             pause: queue.policy.pause,
             ended: queue.ended(),
             holdups: queue.holdups(),
             comings: queue.comings(),
         }
     }
+
+    /// How many jobs with keys were added here since the start, and how often they were there already.
+    pub fn key_totals(&self) -> KeyTotals {
+        self.searches.key_totals()
+    }
+
+    /// The nodes that can be asked, this one included, and how many members cannot.
+    pub fn nodes_to_ask(&self) -> (Vec<NodeId>, u64) {
+        dashboard::nodes_to_ask(&self.store)
+    }
+
+    /// All schedules, by name.
+    pub fn schedules(&self) -> Vec<ScheduleDetails> {
+        self.features.schedules.schedules(&self.store)
+    }
+
+    /// How many schedules there are that are not paused.
+    pub fn active_schedules(&self) -> usize {
+        self.features.schedules.active_schedules()
+    }
+
+    /// How many jobs this node has added for schedules since its start.
+    pub fn scheduled_jobs(&self) -> u64 {
+        self.features.schedules.scheduled_jobs()
+    }
+
+    /// How often the job of a schedule was refused on this node since its start.
+    pub(crate) fn refused_scheduled_jobs(&self) -> u64 {
+        self.features.schedules.refused_scheduled_jobs()
+    }
+
+    /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
+    /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
+    pub fn is_withdrawn(&self, message: &Message<'_>) -> bool {
+        self.replicator.is_withdrawn(&self.store, message)
+    }
+
+    /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
+    /// call goes on. A call also stops after 256 KiB of bodies.
+    ///
+    /// A job that exists from the first call to the last is shown exactly once. The steps in between write records of
+    /// what they change.
+    pub fn walk(&self, walk: Walk, slots: usize, show: impl FnMut(&Record<'_>)) -> Walk {
+        self.store.walk(walk, slots, show)
+    }
+
+    /// How many jobs have ended on this node since it was started, by reason.
+    pub fn ended(&self) -> Ended {
+        self.store.ended()
+    }
+
+    /// Accounted bytes.
+    #[inline]
+    pub fn memory_use(&self) -> MemoryUse {
+        self.store.memory_use()
+    }
+
+    /// How much of `maxmemory` is in use.
+    pub fn memory_level(&self) -> MemoryLevel {
+        self.store.memory_level()
+    }
+
+    /// The node table as it is stored.
+    pub fn nodes_conf(&self) -> NodesConf {
+        self.store.nodes_conf()
+    }
+
+    /// The users that this node knows.
+    pub fn users(&self) -> UserRules {
+        self.store.users()
+    }
+
+    /// A number that changes whenever [`Engine::users`] does.
+    pub fn users_version(&self) -> u64 {
+        self.store.users_version()
+    }
+
+    /// Whether this node has heard of any user, be it a removed one.
+    pub fn knows_users(&self) -> bool {
+        self.store.knows_users()
+    }
+
+    /// What the file of users held when this node last read or wrote it.
+    pub fn users_in_file(&self) -> &UserRules {
+        self.store.users_in_file()
+    }
+
+    /// Whether there is room for these users. There is always room to remove one.
+    pub fn has_room_for_users(&self, users: &UserRules) -> bool {
+        self.store.has_room_for_users(users)
+    }
+
+    /// Takes in one record. All records of the file must come in their order, before any step, and then
+    /// [`Engine::finish_restore`].
+    pub fn restore(&mut self, record: Record<'_>) {
+        self.store.restore(record)
+    }
+
+    /// The tenants that limit connections, with their limits.
+    pub fn connection_limits(&self) -> impl Iterator<Item = (&[u8], u32)> {
+        self.store.connection_limits()
+    }
+
+    /// The queue of the schedule with this name.
+    pub(crate) fn queue_of_schedule(&self, name: &[u8]) -> Option<Vec<u8>> {
+        schedules::target_queue(&self.store, name)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::effect::Effects;
-    use super::super::input::{ClientId, Input};
-    use super::super::request::{PauseState, Request};
-    use super::super::{EngineSettings, Seed};
     use super::*;
+    use crate::engine::Seed;
+    use crate::engine::api::effect::Effects;
+    use crate::engine::api::input::{ClientId, Input};
+    use crate::engine::api::request::{PauseState, Request};
+    use crate::engine::api::settings::EngineSettings;
     use crate::types::NodeId;
+    use crate::types::UnixMillis;
 
     const NOW: UnixMillis = UnixMillis(1_000_000);
 

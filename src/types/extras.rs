@@ -175,6 +175,22 @@ pub const PREPARED: Tag = Tag(21);
 pub const KEPT: Tag = Tag(22);
 /// In the trace of a job: its queue, which decides who may see the trace. Only nodes that know users note it.
 pub const ENDED_IN: Tag = Tag(60);
+/// How many leases of the job have run out, eight bytes. Like the tags up to `REPLACES`, it is no field of SHOW.
+pub(crate) const TIMEOUTS: Tag = Tag(30);
+/// The DELAY that the producer gave, in a prepared job and in a replica that was sent with less of it left.
+pub(crate) const FIRST_DELAY: Tag = Tag(31);
+/// Of a dead letter: the RETRY that its job had of its own, for its redrive.
+pub(crate) const FIRST_RETRY: Tag = Tag(32);
+/// Of a dead letter that was moved to another queue than its own, and is a live job there: the queue it died in.
+pub(crate) const DIED_IN: Tag = Tag(33);
+/// Of a job for a topic: the bound queues with a `ttl` of their own, and that time.
+pub(crate) const TARGET_TTLS: Tag = Tag(34);
+/// The job was put into a topic on purpose, and does not fan out.
+pub(crate) const STAYS: Tag = Tag(35);
+/// The job was prepared, and is committed.
+pub(crate) const COMMITTED: Tag = Tag(36);
+/// Of a prepared job with REPLACE: the ID of the job that its commit cancels.
+pub(crate) const REPLACES: Tag = Tag(37);
 /// The longest name of a queue that a trace notes.
 pub const MAX_ENDED_IN: usize = 4096;
 /// Most bytes of a key.
@@ -286,7 +302,19 @@ impl<'a> Extras<'a> {
     /// A copy for a job that follows from this one, which keeps what is its alone: its key, and what holds it back.
     pub fn for_another_job(&self) -> Extras<'static> {
         let mut list = self.to_static();
-        for tag in [KEY, WINDOW, TARGETS, PREPARED, TOKEN] {
+        for tag in [
+            KEY,
+            WINDOW,
+            TARGETS,
+            PREPARED,
+            TOKEN,
+            TIMEOUTS,
+            FIRST_DELAY,
+            TARGET_TTLS,
+            STAYS,
+            COMMITTED,
+            REPLACES,
+        ] {
             if list.get(tag).is_some() {
                 list.remove(tag);
             }

@@ -1,6 +1,7 @@
 //! Leaf vocabulary: the words that every room shares. No behaviour beyond parsing, printing and comparing.
 
 mod args;
+mod backoff;
 mod body;
 mod counted;
 mod decimal;
@@ -25,6 +26,7 @@ pub(crate) mod tls_advice;
 pub mod value;
 
 pub use args::{ArgList, Args, Span};
+pub(crate) use backoff::ExpBackoff;
 pub use body::{Body, BodyArg};
 pub use counted::{counted, size_text};
 #[cfg(feature = "server")]

@@ -1,9 +1,10 @@
-//! Forgetting everywhere (docs/protocol/jobs.md).
+//! Forgetting everywhere (docs/internals/protocol/jobs.md).
 
 use disque::bus::{Message, Notice};
 use disque::types::Millis;
 
 use crate::net::Net;
+use crate::talk::job_in;
 
 #[test]
 fn an_acknowledged_job_is_forgotten_everywhere_by_six_messages() {
@@ -208,8 +209,11 @@ fn an_acknowledgement_while_the_producer_waits_answers_the_producer() {
     net.set_short_of_memory(2, true);
     let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 1");
     net.run(Millis(3_000));
-    // Node 1 has the copy, and after its retry it delivers it.
-    let job = net.take(1, "q").expect("the safety net");
+
+    assert_eq!(net.take(1, "q"), None, "the job does not exist before it has its replicas");
+    let job = job_in(&net.say(1, "JSCAN 0 BUSYLOOP REPLY all")).expect("node 1 has a replica");
+    net.say(1, &format!("ENQUEUE {job}"));
+    assert_eq!(net.take(1, "q"), Some(job.clone()));
     assert_eq!(net.say(1, &format!("ACKJOB {job}")), ":1");
     let answer = net.await_answer(0, client, Millis(1000)).expect("the producer gets the ID");
     assert_eq!(answer, format!("+{job}"));

@@ -1,4 +1,4 @@
-//! One delivery: WILLQUEUE, QUEUED, WORKING (docs/protocol/jobs.md).
+//! One delivery: WILLQUEUE, QUEUED, WORKING (docs/internals/protocol/jobs.md).
 
 use disque::bus::{Counts, Message, Notice};
 use disque::types::{JobId, Millis};

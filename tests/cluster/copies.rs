@@ -1,4 +1,4 @@
-//! Copies on other nodes (docs/protocol/jobs.md).
+//! Copies on other nodes (docs/internals/protocol/jobs.md).
 
 use disque::bus::Message;
 use disque::engine::{ClusterRequest, Control};
@@ -243,12 +243,13 @@ fn a_job_that_its_node_does_not_keep_is_queued_even_if_enqueue_is_lost() {
 fn nodes_that_leave_one_after_the_other_and_come_back_lose_no_job() {
     let mut net = Net::cluster(2);
     let waiting = net.add_job(0, "ADDJOB q waits 1000 REPLICATE 2 RETRY 300");
-    let leased = net.add_job(0, "ADDJOB busy works 1000 REPLICATE 2 RETRY 300");
-    assert_eq!(net.take(0, "busy"), Some(leased.clone()));
+    let failed = net.add_job(0, "ADDJOB busy works 1000 REPLICATE 2 RETRY 300");
+    assert_eq!(net.take(0, "busy"), Some(failed.clone()));
+    assert_eq!(net.say(0, &format!("NACK {failed} DELAY 1h")), ":1");
     for leaver in [0, 1, 0] {
         net.say(leaver, "CLUSTER LEAVING yes");
         net.run(Millis(2_000));
-        for job in [&waiting, &leased] {
+        for job in [&waiting, &failed] {
             assert_eq!(net.show(leaver, job, "state"), None, "node {leaver} has given it away");
             assert!(net.show(1 - leaver, job, "state").is_some(), "the other one keeps it");
         }

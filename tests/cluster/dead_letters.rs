@@ -218,11 +218,11 @@ fn a_holder_that_is_short_of_memory_trades_the_job_for_its_letter() {
 fn a_job_keeps_its_copies_while_a_holder_refuses_the_letter() {
     let mut net = Net::cluster(2);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
-    net.say(1, "PAUSE q.dead in");
+    net.set_disk_failing(1, true);
     bury(&mut net, 0, &job);
     net.run(Millis(3000));
     assert_eq!(net.holders(&job), 2);
-    net.say(1, "PAUSE q.dead none");
+    net.set_disk_failing(1, false);
     net.run(Millis(3000));
     let letter = net.take(0, "q.dead").expect("the letter has its copies");
     assert_eq!((net.holders(&job), net.holders(&letter)), (0, 2));

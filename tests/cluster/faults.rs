@@ -32,7 +32,10 @@ fn an_acknowledgement_at_the_node_whose_producer_waits_answers_the_producer() {
     net.set_short_of_memory(2, true);
     let client = net.tell(0, "ADDJOB q hello 0 REPLICATE 3 RETRY 1");
     net.run(Millis(3_000));
-    let job = net.take(1, "q").expect("the safety net");
+    assert_eq!(net.take(1, "q"), None, "the job does not exist before it has its replicas");
+    let job = job_in(&net.say(1, "JSCAN 0 BUSYLOOP REPLY all")).expect("node 1 has a replica");
+    net.say(1, &format!("ENQUEUE {job}"));
+    assert_eq!(net.take(1, "q"), Some(job.clone()));
     assert_eq!(net.say(0, &format!("ACKJOB {job}")), ":1");
     assert_eq!(net.await_answer(0, client, Millis(1000)), Some(format!("+{job}")));
     net.run(Millis(10_000));

@@ -1,4 +1,4 @@
-//! Jobs flow to their consumers (docs/protocol/jobs.md).
+//! Jobs flow to their consumers (docs/internals/protocol/jobs.md).
 
 use disque::bus::{Counts, Features, Header, Message, Notice};
 use disque::types::{JobId, Millis};

@@ -155,14 +155,16 @@ fn a_worker_keeps_the_job_that_it_got_from_the_node_and_may_acknowledge_it_there
         let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 10");
         net.run(Millis(9_000));
         assert_eq!(net.take(0, "q"), Some(job.clone()));
-        leave(&mut net, 0).expect("it ends");
+        net.say(0, "CLUSTER LEAVING yes");
         net.run(Millis(9_000));
         assert!(take_all(&mut net, &[1, 2]).is_empty(), "its lease lasts");
+        assert_eq!(net.nodes[0].engine.job_count(), 1, "the drain waits for the worker");
         if acknowledges {
             net.say(0, &format!("ACKJOB {job}"));
         }
         net.run(Millis(10_000));
         assert_eq!(take_all(&mut net, &[1, 2]).len(), usize::from(!acknowledges));
+        assert_eq!(net.nodes[0].engine.job_count(), 0);
     }
 }
 

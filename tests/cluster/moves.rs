@@ -107,7 +107,10 @@ fn the_source_keeps_its_replicas_while_nodes_refuse_the_moved_job() {
         net.run(Millis(70_000));
         let state = net.say(0, "MOVE src STATE");
         assert_eq!(survivors(&mut net, &["src"]), JOBS);
-        assert!(state.contains("running") && state.ends_with(" 0"), "{state}");
+        assert!(
+            state.contains("running") && state.contains("moved $1 0") && state.contains("waiting"),
+            "{state}"
+        );
     }
 }
 
@@ -132,7 +135,7 @@ fn a_holder_that_was_away_keeps_the_source_until_it_accepts_the_replacement() {
     for (dead_letters, accepts) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut net = cluster_with_jobs();
         net.say(0, "QCONF SET src dead-queue dst");
-        net.say(2, "PAUSE dst in");
+        net.set_disk_failing(2, true);
         net.freeze(2);
         net.run(Millis(40_000));
         if dead_letters {
@@ -147,7 +150,7 @@ fn a_holder_that_was_away_keeps_the_source_until_it_accepts_the_replacement() {
         net.run(Millis(100_000));
         assert_eq!(waiting(&mut net, 0..3, &["src", "dst"]).len(), JOBS, "each job is offered once");
         if accepts {
-            net.say(2, "PAUSE dst none");
+            net.set_disk_failing(2, false);
             net.run(Millis(40_000));
             assert_eq!(net.jobs(), 3 * JOBS);
         }

@@ -114,16 +114,16 @@ fn lose_everything(net: &mut Net, place: Place, tells: bool) -> Place {
 fn a_node_that_has_lost_records_gets_its_copies_again() {
     for tells in [false, true] {
         let mut net = Net::cluster(3);
-        // Those that it had queued nobody else would speak of before RETRY is over.
+        // Whether or not it knows of the loss, it gets the jobs that it had queued long before RETRY is over.
         let jobs: Vec<String> =
             (0..300).map(|_| net.add_job(0, "ADDJOB q hello 1000 REPLICATE 3 RETRY 600")).collect();
         lose_everything(&mut net, 0, tells);
         for job in &jobs {
-            assert_eq!(net.holders(job), if tells { 3 } else { 2 }, "{:?}", net.states(job));
+            assert_eq!(net.holders(job), 3, "{:?}", net.states(job));
         }
         let made = net.delivered.get("REPLJOB").copied().unwrap_or_default();
         // Two when it was added; then one, to a node that the third holder takes for a holder anyway.
-        assert_eq!(made, if tells { 900 } else { 600 }, "one of the holders acts, not each");
+        assert_eq!(made, 900, "one of the holders acts, not each");
         net.run(Millis(700_000));
         let places = 1..net.nodes.len();
         let taken = places.flat_map(|place| std::iter::from_fn(|| net.take(place, "q")).collect::<Vec<_>>());
@@ -181,6 +181,7 @@ fn a_node_that_asks_before_there_is_a_link_to_it_is_told_later() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 600");
     let again = lose_everything(&mut net, 0, false);
     let copies = |net: &mut Net| net.show(again, &job, "state").is_some();
+    net.say(again, &format!("DELJOB {job}"));
     net.cut_link(1, again);
     net.control(again, Control::RecordsLost);
     net.run(Millis(100));

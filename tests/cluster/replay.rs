@@ -97,7 +97,7 @@ fn a_hundred_later_replays_do_not_end_one_that_runs() {
     net.say(0, "PAUSE again in");
     net.say(0, "REPLAY q INTO again");
     let answers: Vec<String> = (0..100).map(|number| net.say(0, &format!("REPLAY other{number}"))).collect();
-    assert!(answers[99].starts_with("-ERR 100 queues"), "{}", answers[99]);
+    assert!(answers.iter().all(|answer| answer.contains("name")), "replays that have ended make room");
     net.run(Millis(100));
     assert!(net.say(0, "REPLAY other99").contains("name"));
     assert!(net.say(0, "REPLAY q STATE").contains("running"));
@@ -125,4 +125,12 @@ fn a_queue_also_keeps_the_jobs_that_came_from_a_topic_or_by_a_move() {
     net.run(Millis(100));
     assert_eq!(work(&mut net, 0, "q"), [1, 2]);
     assert_eq!(bodies_of(&net.say(1, "QREAD q")), [1, 2]);
+}
+
+#[test]
+fn a_node_runs_a_hundred_replays_at_a_time() {
+    let mut net = Net::cluster(2);
+    net.freeze(1);
+    let answers: Vec<String> = (0..101).map(|number| net.say(0, &format!("REPLAY q{number}"))).collect();
+    assert!(answers[99].contains("name") && answers[100].starts_with("-ERR 100 queues"), "{answers:?}");
 }

@@ -133,6 +133,11 @@ impl Net {
         self.control(place, Control::Settings(settings));
         self.control(place, Control::ShellMemory(if short { (1 << 20) * 4 / 5 } else { 0 }));
     }
+
+    /// The node's append-only file cannot be written, so that it refuses every replica, or can again.
+    pub fn set_disk_failing(&mut self, place: Place, fails: bool) {
+        self.control(place, Control::DiskFailing(fails));
+    }
 }
 
 /// The first job ID in an answer.

@@ -12,6 +12,7 @@ mod console;
 mod directives;
 mod examples;
 mod failures;
+mod layers;
 mod length;
 mod links;
 mod monitoring;

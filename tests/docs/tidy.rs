@@ -1,10 +1,10 @@
-//! The house rules that a machine can check: which room may use which, how long files and functions are, what the
-//! pure rooms must not touch, and that every file of the engine is on the map.
+//! The house rules that a machine can check: which room may use which, how long files and functions are, and what the
+//! pure rooms must not touch.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Rooms and what they may use of the package; see ARCHITECTURE.md, "Rooms".
+/// Rooms and what they may use of the package; see ARCHITECTURE.md, "Modules".
 const ROOMS: [(&str, &[&str]); 16] = [
     ("types", &["types"]),
     ("resp", &["types", "resp"]),
@@ -48,7 +48,7 @@ const IMPURE: [&str; 10] = [
 const MAX_FILE_LINES: usize = 600;
 const MAX_FUNCTION_LINES: usize = 70;
 
-fn sources(room: &str) -> Vec<(PathBuf, String)> {
+pub(crate) fn sources(room: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut dirs = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(room)];
     while let Some(dir) = dirs.pop() {
@@ -67,7 +67,7 @@ fn sources(room: &str) -> Vec<(PathBuf, String)> {
 }
 
 /// The part of a file that is not tests, without comments.
-fn code(path: &Path, text: &str) -> Vec<String> {
+pub(crate) fn code(path: &Path, text: &str) -> Vec<String> {
     if path.components().any(|part| part.as_os_str() == "tests") || path.ends_with("testing.rs") {
         return Vec::new();
     }
@@ -111,27 +111,14 @@ fn rooms_use_only_what_lies_below_them() {
     assert!(wrong.is_empty(), "these lines reach upwards:\n{}", wrong.join("\n"));
 }
 
-/// What the cluster half of the engine may use of the rest: the words in which inputs, effects and settings are told.
-const CLUSTER_MAY_USE: [&str; 5] = ["cluster", "effect", "input", "reply", "settings"];
 /// Jobs and queues by all their names.
 const JOB_HALF: [&str; 6] = ["JobId", "JobIndex", "JobTable", "QueueId", "QueueTable", "Engine "];
 
 #[test]
-fn the_cluster_half_of_the_engine_knows_neither_jobs_nor_queues() {
+fn the_cluster_layer_knows_neither_jobs_nor_queues() {
     let mut wrong = Vec::new();
     for (path, text) in sources("engine/cluster") {
         for line in code(&path, &text) {
-            let line = line.replace("pub(in crate::engine)", "pub");
-            let from_engine = line.split("crate::engine").skip(1).filter_map(|rest| rest.strip_prefix("::"));
-            // In `cluster/mod.rs`, `super` is the engine.
-            let is_root = path.ends_with("cluster/mod.rs");
-            let from_super = line.split("super::").skip(1).filter(|_| is_root);
-            for used in from_engine.chain(from_super) {
-                let name: String = used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                if !CLUSTER_MAY_USE.contains(&name.as_str()) {
-                    wrong.push(format!("{}: {}", path.display(), line.trim()));
-                }
-            }
             wrong.extend(
                 JOB_HALF
                     .iter()
@@ -206,37 +193,4 @@ fn long_functions(path: &Path, code: &[String]) -> Vec<String> {
         }
     }
     long
-}
-
-/// Changes to the life of a job, which only `engine/life/` makes.
-const LIFE: [&str; 5] = [".requeue_at = ", ".state = ", "wheel.set(", "..Job::new(", "jobs.remove("];
-
-#[test]
-fn only_the_life_of_a_job_changes_its_state_and_its_time() {
-    let mut wrong = Vec::new();
-    for (path, text) in sources("engine") {
-        let in_life = path.parent().and_then(Path::file_name).is_some_and(|folder| folder == "life");
-        for line in code(&path, &text).iter().filter(|_| !in_life) {
-            wrong.extend(
-                LIFE.iter()
-                    .filter(|word| line.contains(**word))
-                    .map(|word| format!("{}: {word}", path.display())),
-            );
-        }
-    }
-    assert!(wrong.is_empty(), "these belong into engine/life/:\n{}", wrong.join("\n"));
-}
-
-#[test]
-fn every_file_of_the_engine_is_on_the_map() {
-    let map = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/engine.md"))
-        .expect("it is there");
-    for (path, _) in sources("engine") {
-        let name = path.file_name().expect("a file has a name").to_string_lossy().into_owned();
-        let in_folder = path.parent().and_then(Path::file_name).is_some_and(|folder| folder != "engine");
-        assert!(
-            in_folder || map.contains(&format!("`{name}`")),
-            "docs/internals/engine.md does not mention {name}"
-        );
-    }
 }

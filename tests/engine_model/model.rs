@@ -63,6 +63,8 @@ pub struct Job {
     in_flight: bool,
     /// A worker gave it back more than once, and it must wait.
     held: bool,
+    /// It fell due while its queue was paused for input. Counts only while it is held.
+    is_suspended: bool,
     queued_before: bool,
     nacks: u16,
     additional: u16,
@@ -130,7 +132,8 @@ impl Model {
     /// The next instant at which something happens by itself.
     pub fn next_event(&self) -> Option<u64> {
         let expiries = self.jobs.iter().map(|job| job.expires);
-        let requeues = self.jobs.iter().filter(|job| job.state == JobState::Active);
+        let requeues =
+            self.jobs.iter().filter(|job| job.state == JobState::Active && !(job.held && job.is_suspended));
         let idle = self.queues.iter().filter(|(name, _)| self.is_unused(name));
         expiries
             .chain(requeues.filter_map(|job| job.requeue))
@@ -155,8 +158,12 @@ impl Model {
             match job.requeue {
                 Some(due) if due <= now && job.state == JobState::Active => {
                     if paused && job.retry > 0 {
-                        job.in_flight = false;
-                        job.requeue = Some(now + job.retry);
+                        // It counts as queued again now, and waits for the end of the pause.
+                        if !(job.held && job.is_suspended) {
+                            job.additional += u16::from(job.queued_before && !job.held);
+                            (job.in_flight, job.held, job.is_suspended, job.requeue) =
+                                (false, true, true, Some(now));
+                        }
                     } else {
                         // It was counted when it was given back.
                         let counted = job.held.then_some(job.additional);
@@ -340,6 +347,7 @@ impl Model {
             delivered: false,
             in_flight: false,
             held: false,
+            is_suspended: false,
             queued_before: false,
             nacks: 0,
             additional: 0,
@@ -449,8 +457,8 @@ impl Model {
         let Some(at) = self.find(id) else { return Answer::Refused(Refusal::UnknownJob) };
         let now = self.now;
         let job = &mut self.jobs[at];
-        let born = job.ctime / 1_000_000;
-        if now.saturating_sub(born) > (job.expires - born) / 2 {
+        let due = job.ctime / 1_000_000 + job.delay;
+        if now.saturating_sub(due) > job.expires.saturating_sub(due) / 2 {
             return Answer::Refused(Refusal::TooLate);
         }
         job.state = JobState::Active;
@@ -496,6 +504,14 @@ impl Model {
         let Some(state) = change else { return Answer::Pause(self.pause_of(name)) };
         if self.queues.contains_key(name) || state != PauseState::NONE {
             self.open(name).pause = state;
+        }
+        for at in 0..self.jobs.len() {
+            let job = &self.jobs[at];
+            if !state.input && job.queue == name && job.held && job.is_suspended {
+                let counted = job.additional;
+                self.enqueue(at, false);
+                self.jobs[at].additional = counted;
+            }
         }
         Answer::Pause(state)
     }

@@ -7,6 +7,7 @@
 mod node;
 mod process;
 mod queue;
+mod schedules;
 mod text;
 mod tls;
 
@@ -15,6 +16,7 @@ use std::fmt::Write as _;
 use super::info::InfoSource;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
+pub(crate) use schedules::schedule_metrics;
 use text::Samples;
 pub(crate) use tls::tls_metrics;
 
@@ -85,7 +87,7 @@ pub struct HttpFacts {
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
-    node.chain([tls::EXPIRY])
+    node.chain([schedules::REFUSED, tls::EXPIRY])
         .chain(process)
         .chain(queue::FAMILIES.iter().map(|family| family.metric))
         .chain([DEAD_LETTER_QUEUE])

@@ -16,7 +16,7 @@ pub use refusal::refusal_text;
 
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
-use crate::types::extras::{ENDED, RESULT, TOKEN};
+use crate::types::extras::{ENDED, GROUP, RESULT, TOKEN};
 use crate::types::{JobId, NodeId};
 
 /// What the encoding of a reply depends on beside the reply.
@@ -92,7 +92,10 @@ pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Ou
             write::bulk(bytes, lines.as_bytes());
         }
         Reply::ClusterInfo(info) => write::bulk(bytes, cluster_info(info).as_bytes()),
-        Reply::Refused(refusal) => write::error(bytes, &refusal_text(*refusal)),
+        Reply::Refused(refusal) => match effects.explanation(reply) {
+            Some(text) => write::error(bytes, text.as_bytes()),
+            None => write::error(bytes, &refusal_text(*refusal)),
+        },
     }
 }
 
@@ -126,7 +129,10 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
         }
         if with.token {
             write::bulk(out.bytes_mut(), b"token");
-            write::int(out.bytes_mut(), effects.extras(row).integer(TOKEN).unwrap_or(0));
+            let attempt = 1 + i64::from(row.nacks) + i64::from(row.additional_deliveries);
+            let extras = effects.extras(row);
+            let token = extras.integer(TOKEN).filter(|_| extras.get(GROUP).is_some());
+            write::int(out.bytes_mut(), token.unwrap_or(attempt));
         }
         if with.extras {
             let extras = effects.extras(row);

@@ -1,4 +1,4 @@
-//! Which nodes are taken for failing: PFAIL by this node's own experience, FAIL by majority; docs/protocol/bus.md, "Failures".
+//! Which nodes are taken for failing: PFAIL by this node's own experience, FAIL by majority; docs/internals/protocol/bus.md, "Failures".
 //!
 //! It decides who is asked to keep copies and what HELLO recommends, nothing else. A node that answers is not failing:
 //! a PONG ends both states at once.

@@ -1,4 +1,4 @@
-//! PING, PONG and MEET: what nodes tell each other about themselves and about others; docs/protocol/bus.md.
+//! PING, PONG and MEET: what nodes tell each other about themselves and about others; docs/internals/protocol/bus.md.
 //!
 //! Who is no member gets a PONG and nothing else, and only a MEET makes this node look who it is. Gossip is believed
 //! from members alone, so that two clusters do not become one because a node of the one greets the other; a MEET that
@@ -13,13 +13,13 @@ use super::links::Owner;
 use super::node_table::{Address, Dial};
 use super::{Cluster, Event, Turn};
 use crate::bus::{Features, Gossip, Header, Message, NodeFlags};
-use crate::engine::effect::{Effect, Outgoing, SendTo};
-use crate::engine::input::Via;
+use crate::engine::api::effect::{Effect, Outgoing, SendTo};
+use crate::engine::api::input::Via;
 use crate::types::{NodeIndex, NodeSet};
 
 /// Which of the three messages that look alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::engine) enum Heartbeat {
+pub(crate) enum Heartbeat {
     /// "Are you there?"
     Ping,
     /// "I am."

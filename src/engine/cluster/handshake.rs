@@ -1,4 +1,4 @@
-//! Nodes on their way to become members; docs/protocol/bus.md, "Becoming a member".
+//! Nodes on their way to become members; docs/internals/protocol/bus.md, "Becoming a member".
 //!
 //! A handshake is an address without an identity: a link is opened to it, and whoever answers there is the member. It
 //! has no row in the table, so that a flood of them cannot take the rows of nodes. Invariants: at most one handshake
@@ -10,8 +10,8 @@ use super::gossip::Heartbeat;
 use super::node_table::{Address, Dial, Link, Node, Standing};
 use super::{Cluster, Turn};
 use crate::bus::Header;
-use crate::engine::effect::Effect;
-use crate::engine::reply::Refusal;
+use crate::engine::api::effect::Effect;
+use crate::engine::api::reply::Refusal;
 use crate::types::{Millis, NodeId, NodeSet, UnixMillis};
 
 /// Most handshakes of one origin at a time: strangers cannot take the place of those that this node wants.

@@ -1,5 +1,5 @@
 //! The links that this node opens: one to each member whose address is known, and one for each handshake
-//! (docs/protocol/bus.md, "Links").
+//! (docs/internals/protocol/bus.md, "Links").
 //!
 //! A link that breaks is opened again after 100 ms, like RC1 does it; if nobody answers, less and less often, until
 //! the node is heard of again. RC1 sends MEET once, and a lost one leaves a cluster that only one side believes in.
@@ -11,9 +11,9 @@ use rand::Rng as _;
 use super::gossip::Heartbeat;
 use super::node_table::{Address, Dial, Link};
 use super::{Cluster, Turn};
-use crate::engine::effect::{Effect, SendTo};
-use crate::engine::input::LinkId;
-use crate::types::{Millis, NodeIndex};
+use crate::engine::api::effect::{Effect, SendTo};
+use crate::engine::api::input::LinkId;
+use crate::types::{ExpBackoff, Millis, NodeIndex};
 
 /// How often links, pings and failures are looked at while there are other nodes.
 pub(super) const TICK: Millis = Millis(100);
@@ -26,8 +26,7 @@ const SLOW_CONNECTION: Millis = Millis(500);
 /// How long after an unanswered greeting the next one is sent on the link of a handshake.
 const GREETING_INTERVAL: Millis = Millis(1000);
 /// The pause before a link is opened again, at first and at most.
-const SHORTEST_PAUSE: Millis = Millis(100);
-const LONGEST_PAUSE: Millis = Millis(5000);
+const REDIAL: ExpBackoff = ExpBackoff::new(Millis(100), Millis(5000));
 /// How many times the pause is the shortest before it begins to double.
 const QUICK_RETRIES: u32 = 5;
 
@@ -232,9 +231,12 @@ impl Cluster {
 /// When to connect again after a link on which a PONG came, or none.
 fn next_dial(dial: Dial, answered: bool, turn: &mut Turn<'_>) -> Dial {
     let failures = if answered { 0 } else { dial.failures.saturating_add(1) };
-    let doublings = failures.saturating_sub(QUICK_RETRIES).min(16);
-    let pause = (SHORTEST_PAUSE.0 << doublings).min(LONGEST_PAUSE.0);
+    let doublings = failures.saturating_sub(QUICK_RETRIES);
     // Quick retries are not spread: RC1 does not spread them either, and tests count on 100 ms.
-    let spread = if doublings == 0 { 0 } else { turn.chance.next_u64() % (pause / 4) };
-    Dial { at: turn.now + Millis(pause + spread), failures }
+    let pause = if doublings == 0 {
+        REDIAL.delay(doublings)
+    } else {
+        REDIAL.jittered(doublings, turn.chance.next_u64())
+    };
+    Dial { at: turn.now + pause, failures }
 }

@@ -2,9 +2,10 @@
 //!
 //! [`Cluster`] owns all of it. It takes what happened to this node's links, what other nodes say about themselves and each other,
 //! and what the operator wants; it sends heartbeats, opens links, and tells the job half what came of it as [`Event`]s. It knows
-//! neither jobs nor queues, and the job half knows of the cluster only sets of nodes and these events. `engine/membership.rs`
-//! is where the two meet; `tests/docs/tidy.rs` holds the direction.
+//! neither jobs nor queues, and the job half knows of the cluster only sets of nodes and these events. `router/membership.rs`
+//! is where the two meet; `tests/docs/layers.rs` holds the direction.
 
+pub(super) mod capabilities;
 mod commands;
 mod description;
 mod failure;
@@ -13,6 +14,7 @@ mod gossip;
 mod handshake;
 mod links;
 mod node_table;
+pub(super) mod placement;
 mod seeds;
 #[cfg(test)]
 mod tests;
@@ -21,9 +23,9 @@ use std::net::IpAddr;
 
 use rand::rngs::StdRng;
 
-use super::effect::{Effect, Effects, Outgoing, SendTo};
-use super::input::LinkId;
-use super::settings::EngineSettings;
+use super::api::effect::{Effect, Effects, Outgoing, SendTo};
+use super::api::input::LinkId;
+use super::api::settings::EngineSettings;
 use crate::bus::{Features, Message, NodeFlags, NodeLine, NodesConf};
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 use forgotten_nodes::Forgotten;
@@ -31,7 +33,7 @@ use handshake::Handshake;
 use node_table::{Address, Node, NodeTable, Standing};
 use seeds::Seeds;
 
-pub(super) use gossip::Heartbeat;
+pub(crate) use gossip::Heartbeat;
 
 /// What happened to a member, as far as it matters to those who keep jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

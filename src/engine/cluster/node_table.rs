@@ -13,7 +13,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use crate::bus::{Features, Header, NodeFlags, NodeLine};
-use crate::engine::input::LinkId;
+use crate::engine::api::input::LinkId;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
 /// Where a node can be reached.

@@ -12,13 +12,12 @@ use super::handshake::Origin;
 use super::node_table::Address;
 use super::{Cluster, Turn};
 use crate::bus::NodeLine;
-use crate::types::{Millis, NodeId, UnixMillis};
+use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
 
 /// Most seeds that are kept: as many as there can be nodes.
 const MAX_SEEDS: usize = 64;
 /// The pause after the first attempt; it doubles with each.
-const FIRST_PAUSE: Millis = Millis(1000);
-const LONGEST_PAUSE: Millis = Millis(30_000);
+const RETRY: ExpBackoff = ExpBackoff::new(Millis(1000), Millis(30_000));
 
 #[derive(Clone, Copy, Debug)]
 struct Seed {
@@ -47,7 +46,7 @@ impl Seeds {
         let address = myself.ip.and_then(|ip| Address::new(ip, myself.port, myself.bus_port));
         let former = address.map(|address| Seed { address, met: None });
         // Most often all nodes are where they were, and found before this is over.
-        let next_try = if former.is_some() { now + FIRST_PAUSE } else { UnixMillis::NEVER };
+        let next_try = if former.is_some() { now + RETRY.delay(0_u8) } else { UnixMillis::NEVER };
         Seeds { former, next_try, ..Seeds::none() }
     }
 
@@ -65,7 +64,7 @@ impl Seeds {
     pub(super) fn look_again(&mut self, now: UnixMillis) {
         if !self.list.is_empty() || self.former.is_some() {
             self.tries = 0;
-            self.next_try = self.next_try.min(now + FIRST_PAUSE);
+            self.next_try = self.next_try.min(now + RETRY.delay(0_u8));
         }
     }
 
@@ -118,9 +117,9 @@ impl Cluster {
             let _ = self.begin_handshake(address, Origin::Search, turn);
         }
         let seeds = &mut self.seeds;
-        let pause = FIRST_PAUSE.0.saturating_mul(1 << seeds.tries.min(10)).min(LONGEST_PAUSE.0);
+        let pause = RETRY.jittered(seeds.tries, turn.chance.next_u64());
         seeds.tries = seeds.tries.saturating_add(1);
-        seeds.next_try = turn.now + Millis(pause + turn.chance.next_u64() % (pause / 4));
+        seeds.next_try = turn.now + pause;
     }
 
     /// Whether it is of no use to look who is at a seed's address: the node there answers already, or its link tries that

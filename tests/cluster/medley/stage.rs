@@ -204,10 +204,30 @@ impl Stage {
         let (end, mut pause) = (self.net.now + limit, 10);
         while self.net.now < end && (self.net.jobs() > 0 || !self.waiting.is_empty()) {
             for node in 0..self.places.len() {
-                self.step(node, "GETJOB NOHANG COUNT 1000 FROM PATTERN *");
-                for job in std::mem::take(&mut self.taken) {
-                    self.step(node, &format!("ACKJOB {job}"));
-                    pause = 10;
+                // `*` leaves out dead letters and status checks. Only the patterns that match a queue of this node are worth a wait.
+                let queues = self.net.say(self.places[node], "QSCAN 0 BUSYLOOP");
+                let derived = [
+                    "a.d",
+                    "a.c",
+                    "b.d",
+                    "b.c",
+                    "a.dead.c",
+                    "a.dead.d",
+                    "a.check.c",
+                    "a.check.d",
+                    "b.check.d",
+                    "a.check.check.d",
+                    "a.dead.check.d",
+                ];
+                for prefix in
+                    derived.into_iter().filter(|prefix| queues.contains(&format!(" {prefix}"))).chain([""])
+                {
+                    let wait = if prefix.is_empty() { "NOHANG" } else { "TIMEOUT 1" };
+                    self.step(node, &format!("GETJOB {wait} COUNT 1000 FROM PATTERN {prefix}*"));
+                    for job in std::mem::take(&mut self.taken) {
+                        self.step(node, &format!("ACKJOB {job}"));
+                        pause = 10;
+                    }
                 }
                 self.commit_prepared(node);
             }

@@ -360,6 +360,7 @@ impl Client {
                 match self.chance.below(4) {
                     0 => {
                         let pause = self.chance.between(2, 60);
+                        ledger.retry_asked_for(&held.id, now + pause * SECOND, plan.nodes);
                         // RC1 knows no longer pause than the retry time.
                         if plan.rc1 == 0 {
                             self.asked = Asked::HoldBack(held.id, pause * SECOND);

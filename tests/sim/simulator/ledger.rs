@@ -946,4 +946,13 @@ impl Ledger {
             self.violate(now, kind, text);
         }
     }
+
+    /// A worker asks for the next attempt at this time. If the job's life ends before, that gives it up.
+    pub fn retry_asked_for(&mut self, id: &[u8], at: u64, nodes: usize) {
+        // Nodes count the time to live by their own clocks.
+        let ends_before = |job: &Job| job.asked_at + job.wish.ttl <= at + job.wish.ttl / 50 + SECOND;
+        if self.number(id).is_some_and(|number| ends_before(&self.jobs[number])) {
+            self.rejected(id, nodes);
+        }
+    }
 }

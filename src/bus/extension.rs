@@ -1,0 +1,121 @@
+//! Messages that were added after [`Message`] was released, and with it closed to new variants.
+//!
+//! Each concerns one job, and travels as the single row of a KEPT message with the request ID 0, which no request has. Only
+//! peers that announce [`Features::EXTENSIONS`](super::Features::EXTENSIONS) get them. A peer skips kinds that it does not know.
+//!
+//! | offset | size | field                                |
+//! |--------|------|--------------------------------------|
+//! | 0      | 1    | kind                                 |
+//! | 1      | 8    | a number, little-endian              |
+//! | 9      | …    | a list of extras, which may be empty |
+
+use std::borrow::Cow;
+
+use super::Message;
+use crate::types::extras::{ENDED, ENDED_IN};
+use crate::types::{EndReason, Extras, JobId, Millis};
+
+/// What one node tells another about a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Extension<'a> {
+    /// A delivery has failed. The extras are those that record failures.
+    Failures(Extras<'a>),
+    /// A worker has leased the job for so long, which is longer than its retry time.
+    Lease(Millis),
+    /// The sender has just sent the job to the queue of another node.
+    InTransit,
+    /// The job is about to end for this reason.
+    Ended(EndReason),
+    /// The receiver is to keep this outcome for so long.
+    Outcome { left: Millis, extras: Extras<'a> },
+    /// The sender has stored the outcome, or had it already.
+    OutcomeStored { is_new: bool },
+    /// A worker's command with a token, from a node that does not hold the job.
+    Forward { request: u64, command: Extras<'a> },
+    /// The result of a forwarded command; empty from a node that did not run it.
+    Forwarded { request: u64, result: Extras<'a> },
+    /// The coordinator of this queue has no more permits at the moment. The job's ID is zero.
+    PermitsExhausted(Cow<'a, [u8]>),
+}
+
+/// No span in a message is longer, so that adding one to a time cannot overflow: about 35,000 years.
+const LONGEST_SPAN: u64 = 1 << 50;
+
+impl<'a> Extension<'a> {
+    /// The message that carries this extension.
+    pub(crate) fn to_message(&self, job: JobId) -> Message<'static> {
+        let made;
+        let (kind, number, extras) = match self {
+            Extension::Failures(extras) => (1, 0, extras),
+            Extension::Lease(left) => (2, left.0, &Extras::NONE),
+            Extension::InTransit => (9, 0, &Extras::NONE),
+            Extension::Ended(why) => {
+                made = Extras::NONE.with(ENDED, why.word().as_bytes());
+                (3, 0, &made)
+            }
+            Extension::Outcome { left, extras } => (4, left.0, extras),
+            Extension::OutcomeStored { is_new } => (5, u64::from(*is_new), &Extras::NONE),
+            Extension::Forward { request, command } => (6, *request, command),
+            Extension::Forwarded { request, result } => (7, *request, result),
+            Extension::PermitsExhausted(queue) => {
+                made = Extras::NONE.with(ENDED_IN, queue);
+                (8, 0, &made)
+            }
+        };
+        let row = [&[kind][..], &number.to_le_bytes(), extras.bytes()].concat();
+        // `whole` marks a confirmation, which must wait for the sender's disk.
+        let whole = matches!(self, Extension::OutcomeStored { .. } | Extension::Forwarded { .. });
+        Message::Kept { question: 0, whole, jobs: vec![(job, row)] }
+    }
+
+    /// Reads the row of a carrying message. `None` if it is malformed, or of a later version.
+    pub(crate) fn parse(row: &'a [u8]) -> Option<Extension<'a>> {
+        let (kind, rest) = row.split_first()?;
+        let (number, rest) = rest.split_first_chunk()?;
+        let (number, extras) = (u64::from_le_bytes(*number), Extras::parse(rest)?);
+        let span = Millis(number.min(LONGEST_SPAN));
+        Some(match kind {
+            1 => Extension::Failures(extras),
+            2 => Extension::Lease(span),
+            3 => Extension::Ended(
+                *EndReason::ALL.iter().find(|why| extras.get(ENDED) == Some(why.word().as_bytes()))?,
+            ),
+            4 => Extension::Outcome { left: span, extras },
+            5 => Extension::OutcomeStored { is_new: number != 0 },
+            6 => Extension::Forward { request: number, command: extras },
+            7 => Extension::Forwarded { request: number, result: extras },
+            8 => Extension::PermitsExhausted(extras.get(ENDED_IN)?.to_vec().into()),
+            9 => Extension::InTransit,
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_extension_reads_back_and_unknown_kinds_are_skipped() {
+        let extras = Extras::NONE.with(ENDED, b"dropped");
+        for extension in [
+            Extension::Failures(extras.clone()),
+            Extension::Lease(Millis(3_600_000)),
+            Extension::InTransit,
+            Extension::Ended(EndReason::Unanswered),
+            Extension::Outcome { left: Millis(5), extras: extras.clone() },
+            Extension::OutcomeStored { is_new: true },
+            Extension::Forward { request: 7, command: extras.clone() },
+            Extension::Forwarded { request: 7, result: Extras::NONE },
+            Extension::PermitsExhausted(b"q".into()),
+        ] {
+            let Message::Kept { question: 0, jobs, .. } = extension.to_message(JobId::from_bytes([1; 24]))
+            else {
+                panic!("another carrier")
+            };
+            assert_eq!(Extension::parse(&jobs[0].1), Some(extension));
+        }
+        assert_eq!(Extension::parse(&[200, 0, 0, 0, 0, 0, 0, 0, 0]), None);
+        assert_eq!(Extension::parse(&[2, 0]), None);
+    }
+}

@@ -1,0 +1,73 @@
+//! ADDJOB and ADDJOBS.
+
+use super::admit::{self, Spec};
+use super::origin::Origin;
+use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::{AddJob, AddJobs, Replication};
+use crate::engine::replication::pending::Then;
+use crate::engine::replication::{Replicator, create};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::lifecycle::create::Draft;
+use crate::engine::store::tenants::Usage;
+
+/// ADDJOB.
+pub(crate) fn add_job(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    client: ClientId,
+    job: AddJob<'_>,
+    out: &mut Effects,
+) {
+    add(store, replicator, Spec::of(job), Origin::Client, Then::Reply(client), out);
+}
+
+/// Creates a job if it is admitted. `then` hears of the job or of the refusal.
+#[inline(always)]
+pub(crate) fn add(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    spec: Spec<'_>,
+    origin: Origin,
+    then: Then,
+    out: &mut Effects,
+) {
+    match admit::admit(store, replicator, spec, origin) {
+        Ok(draft) => replicator.create(store, draft, then, out),
+        Err(refusal) => replicator.not_created(store, then, refusal, out),
+    }
+}
+
+/// ADDJOBS.
+pub(crate) fn add_jobs(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    client: ClientId,
+    request: AddJobs<'_>,
+    out: &mut Effects,
+) {
+    let AddJobs { model, bodies } = request;
+    let bytes: usize = bodies.iter().map(|body| body.len()).sum();
+    let batch = Some(Usage { jobs: bodies.len() as u64, bytes: bytes as u64 });
+    let draft = match admit::admit(store, replicator, Spec { batch, ..Spec::of(model) }, Origin::Client) {
+        Ok(draft) => draft,
+        Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
+    };
+    let jobs: Vec<JobIndex> = bodies
+        .into_iter()
+        .map(|body| store.make(Draft { body: body.into_body(), ..draft.clone() }))
+        .collect();
+    if create::needs_others(store, &draft) && draft.replication != Replication::Async {
+        return replicator.wait_for_batch(store, client, jobs, &draft, bytes, out);
+    }
+    if draft.replication == Replication::OnDisk {
+        store.hold_replies(Hold::Disk);
+    }
+    let ids = jobs.iter().map(|index| store.jobs[*index].id).collect();
+    for index in jobs {
+        replicator.begin(store, index, draft.replicate, draft.kept_here, out);
+    }
+    out.reply(client, Reply::JobIds(ids));
+}

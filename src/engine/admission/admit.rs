@@ -1,0 +1,348 @@
+//! `admit`: decides whether a job may be created, and on which terms. Nothing else makes a [`Draft`].
+//!
+//! A term comes from the job's options, else from the policy of its queue, else from the defaults. A job that follows from
+//! another one has at least that job's replicas, and its delivery guarantee. The checks run in RC1's published order.
+
+use std::num::NonZeroU16;
+
+use super::origin::Origin;
+use super::targets;
+use crate::engine::api::policy::Policy;
+use crate::engine::api::policy::values::GroupOrder;
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::{AddJob, Replication};
+use crate::engine::replication::placement::DISKS;
+use crate::engine::replication::{Replicator, create};
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::lifecycle::create::Draft;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::queue::capacity::Capacity;
+use crate::engine::store::tenants::Usage;
+use crate::types::extras::{FIRST_DELAY, GROUP, PREPARED};
+use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
+
+/// A job that somebody asks for.
+#[derive(Debug)]
+pub(crate) struct Spec<'a> {
+    pub(crate) job: AddJob<'a>,
+    /// The ID of a unique or derived job; others get a new one.
+    pub(crate) id: Option<JobId>,
+    /// The job from which it follows.
+    pub(crate) source: Option<JobIndex>,
+    /// All jobs of the batch for which it is the model.
+    pub(crate) batch: Option<Usage>,
+}
+
+impl<'a> Spec<'a> {
+    #[inline(always)]
+    pub(crate) fn of(job: AddJob<'a>) -> Spec<'a> {
+        Spec { job, id: None, source: None, batch: None }
+    }
+}
+
+/// The terms of a new job that its options and the policy decide.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    pub(crate) ttl: Millis,
+    pub(crate) retry: Span32,
+    /// Replicas in all.
+    pub(crate) replicate: u16,
+    /// As many are enough while no more nodes are there; the others are made when nodes return.
+    pub(crate) replicate_min: u16,
+}
+
+/// The draft of a job, if it may be created now. The caller must make the job: only that gives the queue's name back.
+///
+/// Inlined, so that ADDJOB pays nothing for the other origins and the large draft is not moved.
+#[inline(always)]
+pub(crate) fn admit(
+    store: &mut Store,
+    replicator: &Replicator,
+    spec: Spec<'_>,
+    origin: Origin,
+) -> Result<Draft, Refusal> {
+    let Spec { mut job, id, source, batch } = spec;
+    if origin.obeys_limits() && store.is_short_of_memory() && !store.free_memory() {
+        return Err(Refusal::OutOfMemory);
+    }
+    if let Some(at) = job.at {
+        // A date in the past is now.
+        job.delay = Span32::new(at.since(store.rt.now));
+    }
+    if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
+        // The commit needs it, and a later replica is told the time to the next status check instead.
+        job.extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
+    }
+    let name = store.queues.find(job.queue);
+    let policy = store.policy_by_name(name, job.queue);
+    let mut terms = terms(store, &job, &policy, source);
+    let kept_here = origin == Origin::FanOut || !create::keeps_no_copies(store, terms.replicate);
+    if source.is_none() {
+        check_options(&job, &terms)?;
+        check_cluster(store, &job, &policy, &terms, kept_here)?;
+    }
+    let has_limit = job.maxlen.is_some() || policy.rejects_when_full();
+    if origin.obeys_limits() && (has_limit || policy.pause.input) {
+        check_queue(store, replicator, &job, name, &policy, batch)?;
+    }
+    if policy.says_more {
+        if origin.obeys_limits() {
+            let usage = batch.unwrap_or(Usage { jobs: 1, bytes: job.body.len() as u64 });
+            store.check_tenants(&policy, usage, source)?;
+        }
+        targets::add_targets(store, &mut job, &policy, origin, &mut terms)?;
+        if source.is_none() {
+            store.charge_tenants(&policy, batch.map_or(1, |batch| batch.jobs));
+        }
+        policy.add_keep(&mut job.extras);
+    }
+    let queue = name.unwrap_or_else(|| store.queues.intern(job.queue));
+    if policy.says_more {
+        // The queue keeps its policy at hand, and with it the parsed filters.
+        store.queues.open(queue, store.rt.now);
+    }
+    Ok(Draft {
+        id,
+        holders: source.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
+        queue,
+        ctime: source.map(|source| derived_ctime(store, source, origin)),
+        reserves_room: has_limit && job.delay.is_zero(),
+        body: job.body.into_body(),
+        extras: job.extras,
+        ttl: terms.ttl,
+        delay: job.delay,
+        retry: terms.retry,
+        replicate: terms.replicate,
+        replicate_min: terms.replicate_min,
+        replication: job.replication,
+        timeout: job.timeout,
+        kept_here,
+    })
+}
+
+/// Why such a job would be refused whatever the load and the health of the cluster, if it would.
+pub(crate) fn validate(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
+    let policy = store.policy_by_name(store.queues.find(job.queue), job.queue);
+    let terms = terms(store, job, &policy, None);
+    check_options(job, &terms)?;
+    if terms.retry.is_zero() && !policy.bindings.is_empty() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
+}
+
+/// Whether such a job would be delivered once at the most.
+pub(super) fn may_come_once(store: &Store, queue: &[u8], job: &AddJob<'_>) -> bool {
+    let policy = store.policy_by_name(store.queues.find(queue), queue);
+    terms(store, job, &policy, None).retry.is_zero()
+}
+
+/// The request for a job that follows from `source`: its body, and so far nothing else.
+pub(crate) fn derived_job<'a>(
+    store: &Store,
+    source: JobIndex,
+    queue: &'a [u8],
+    extras: Extras<'static>,
+) -> AddJob<'a> {
+    AddJob {
+        queue,
+        body: BodyArg::Kept(store.jobs[source].body.clone()),
+        timeout: Millis(0),
+        replicate: None,
+        ttl: None,
+        retry: None,
+        delay: Span32::ZERO,
+        at: None,
+        maxlen: None,
+        replication: Replication::Sync,
+        extras,
+    }
+}
+
+#[inline(always)]
+fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
+    let life = job.ttl.unwrap_or(policy.ttl.millis());
+    // RC1 counts a given TTL from the command. A default one, and any with AT, counts from the due time.
+    let ttl = if job.ttl.is_some() && job.at.is_none() {
+        life
+    } else {
+        Millis(life.0.saturating_add(job.delay.millis().0))
+    };
+    let retry = job.retry.or(policy.retry).unwrap_or_else(|| default_retry(life));
+    let mut terms = match job.replicate.map(NonZeroU16::get).or(policy.replicate) {
+        Some(replicate) => Terms { ttl, retry, replicate, replicate_min: replicate },
+        None => {
+            let replicate = store.nodes.default_replicate();
+            Terms {
+                ttl,
+                retry,
+                replicate,
+                replicate_min: replicate.min(store.rt.settings.default_replicate_min),
+            }
+        }
+    };
+    if let Some(source) = source {
+        terms = derived_terms(store, terms, policy, source);
+    }
+    if is_strictly_ordered(job, policy) {
+        // Every vote on the group's order must meet a holder, whatever the producer says.
+        terms.replicate = terms.replicate.max(store.nodes.majority());
+        if source.is_none() {
+            terms.replicate_min = terms.replicate_min.max(store.nodes.majority());
+        }
+    }
+    terms
+}
+
+#[cold]
+fn derived_terms(store: &Store, terms: Terms, policy: &Policy, source: JobIndex) -> Terms {
+    let source = &store.jobs[source];
+    // The ID, which derives from the source's, tells whether the job may be delivered twice.
+    let is_at_most_once = source.is_at_most_once() && source.phase != Phase::Prepared;
+    let (retry, replicate) = match is_at_most_once {
+        true => (Span32::ZERO, 1),
+        false => {
+            let retry = if terms.retry.is_zero() { default_retry(terms.ttl) } else { terms.retry };
+            (retry, policy.replicate.unwrap_or(1).max(source.replicate.into()))
+        }
+    };
+    Terms { ttl: terms.ttl, retry, replicate, replicate_min: 1 }
+}
+
+/// A fanned-out job keeps the place of its source in the order of creation. Other derived jobs come after their source,
+/// whatever the clock of this node says.
+#[cold]
+fn derived_ctime(store: &mut Store, source: JobIndex, origin: Origin) -> Ctime {
+    let ctime = store.jobs[source].ctime;
+    if origin == Origin::FanOut { ctime } else { store.new_ctime().max(Ctime(ctime.0.saturating_add(1))) }
+}
+
+#[inline(always)]
+fn check_cluster(
+    store: &Store,
+    job: &AddJob<'_>,
+    policy: &Policy,
+    terms: &Terms,
+    kept_here: bool,
+) -> Result<(), Refusal> {
+    if is_strictly_ordered(job, policy)
+        && store.nodes.reachable().len() + 1 < u32::from(store.nodes.majority())
+    {
+        return Err(Refusal::NoMajority);
+    }
+    if store.nodes.is_refused() {
+        return Err(Refusal::NoMember);
+    }
+    check_copies(store, u64::from(terms.replicate_min), job.replication, !kept_here)
+}
+
+/// Whether so many copies can be made, now or when nodes are back that are only restarting. A node that leaves, or is
+/// short of memory, keeps none itself.
+fn check_copies(
+    store: &Store,
+    replicate: u64,
+    replication: Replication,
+    external: bool,
+) -> Result<(), Refusal> {
+    let on_disk = replication == Replication::OnDisk;
+    if on_disk && !store.has_file() {
+        return Err(Refusal::NoFile);
+    }
+    let needed = if external { replicate } else { replicate - 1 };
+    if needed == 0 {
+        return Ok(());
+    }
+    let reachable = u64::from(store.nodes.reachable().len());
+    let disks = || store.nodes.those_maybe_with(DISKS).intersection(store.nodes.reachable()).len();
+    match needed <= reachable {
+        true if on_disk && needed > u64::from(disks()) => Err(Refusal::NotEnoughDisks),
+        true => Ok(()),
+        false if !external || needed - 1 != reachable => Err(Refusal::NotEnoughNodes),
+        false => Err(Refusal::NotEnoughNodesLeaving),
+    }
+}
+
+/// MAXLEN, the pause, and the length limits. Jobs that only wait for their replicas count, less the workers that wait.
+#[cold]
+#[inline(never)]
+fn check_queue(
+    store: &Store,
+    replicator: &Replicator,
+    job: &AddJob<'_>,
+    name: Option<QueueId>,
+    policy: &Policy,
+    batch: Option<Usage>,
+) -> Result<(), Refusal> {
+    let mut used = name.map_or(Usage::default(), |name| replicator.reserved_in(name));
+    if let Some(queue) = name.and_then(|name| store.queues.queue(name)) {
+        let taken = if queue.is_empty() && !policy.pause.output { u64::from(queue.line.len()) } else { 0 };
+        used = Usage {
+            jobs: used.jobs.saturating_sub(taken) + queue.len() as u64,
+            bytes: used.bytes + queue.bytes(),
+        };
+    }
+    if job.maxlen.is_some_and(|maxlen| used.jobs + batch.map_or(1, |batch| batch.jobs) > maxlen.get()) {
+        Err(Refusal::QueueTooLong)
+    } else if policy.pause.input {
+        Err(Refusal::Paused)
+    } else if policy.rejects_when_full() && Capacity::of(policy).is_full(used.jobs, used.bytes) {
+        Err(Refusal::QueueFull)
+    } else {
+        Ok(())
+    }
+}
+
+/// Options that contradict each other.
+#[inline(always)]
+fn check_options(job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
+    if is_grouped(job) && (terms.retry.is_zero() || job.replication == Replication::Async) {
+        Err(Refusal::GroupUnconfirmed)
+    } else if terms.replicate > 1 && terms.retry.is_zero() {
+        Err(Refusal::AtMostOnceReplicated)
+    } else if job.delay.millis() >= terms.ttl {
+        Err(Refusal::DelayNotBelowTtl)
+    } else {
+        Ok(())
+    }
+}
+
+#[inline(always)]
+fn is_grouped(job: &AddJob<'_>) -> bool {
+    !job.extras.is_empty() && job.extras.get(GROUP).is_some()
+}
+
+#[inline(always)]
+pub(super) fn is_strictly_ordered(job: &AddJob<'_>, policy: &Policy) -> bool {
+    is_grouped(job) && policy.group_order == GroupOrder::Strict
+}
+
+/// RETRY when it is not given: a tenth of the time to live in whole seconds, between one second and five minutes.
+/// A time to live below a second keeps a tenth of itself: such jobs ask for finer grain than RC1 had.
+pub(crate) fn default_retry(ttl: Millis) -> Span32 {
+    if ttl < Millis(1000) {
+        return Span32::new(Millis((ttl.0 / 10).max(1)));
+    }
+    let tenth = Millis::from_secs(ttl.0 / 1000 / 10);
+    Span32::new(tenth.clamp(Millis(1000), limits::DEFAULT_RETRY_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_retry_is_a_tenth_of_the_ttl_within_bounds() {
+        for (ttl, retry) in [
+            (250, 25),
+            (5, 1),
+            (1000, 1000),
+            (9_000, 1000),
+            (19_000, 1000),
+            (20_000, 2000),
+            (59_000, 5000),
+            (2_999_000, 299_000),
+            (3_000_000, 300_000),
+            (86_400_000, 300_000),
+        ] {
+            assert_eq!(default_retry(Millis(ttl)).millis(), Millis(retry), "TTL {ttl} ms");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Admission: the one way by which jobs come into being, whoever asks for them.
+
+pub(crate) mod add;
+pub(crate) mod admit;
+pub(crate) mod origin;
+pub(crate) mod targets;
+pub(crate) mod unique;

@@ -1,0 +1,42 @@
+//! Where a new job comes from, and which rules of admission hold for it.
+
+use crate::engine::api::policy::binding::Binding;
+use crate::engine::store::derived::derived_suffix;
+
+/// Who asks for a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// ADDJOB, ADDJOBS, THEN or a schedule.
+    Client,
+    Replay,
+    /// MOVE or a redrive.
+    Move,
+    DeadLetter,
+    /// The question whether a prepared job is to be committed.
+    StatusCheck,
+    /// A job of a topic, for one bound queue.
+    FanOut,
+}
+
+impl Origin {
+    /// Whether memory, pauses, length limits and quotas can refuse the job. MOVE and REPLAY then wait and try again.
+    ///
+    /// The other jobs were promised already: they count against the limits, and are accepted.
+    #[inline]
+    pub(crate) const fn obeys_limits(self) -> bool {
+        match self {
+            Origin::Client | Origin::Replay | Origin::Move => true,
+            Origin::DeadLetter | Origin::StatusCheck | Origin::FanOut => false,
+        }
+    }
+
+    /// Whether a binding of `queue` applies to the job.
+    pub(crate) fn follows(self, binding: &Binding, queue: &[u8]) -> bool {
+        match self {
+            Origin::Client | Origin::Replay | Origin::Move => true,
+            Origin::DeadLetter | Origin::StatusCheck => binding.is_exact || derived_suffix(queue).is_none(),
+            // Bindings may form a cycle.
+            Origin::FanOut => false,
+        }
+    }
+}

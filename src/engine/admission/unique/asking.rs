@@ -1,0 +1,152 @@
+//! What nodes ask each other about a key, and who goes first if several are about to add a job with it.
+
+use rand::Rng as _;
+
+use super::{Known, SearchStage, Searches, Wish, find_key, show};
+use crate::bus::{KeyAnswer, KeyStage, Message};
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::cluster::capabilities::KEYS;
+use crate::engine::cluster::placement::PlaceName;
+use crate::engine::replication::Replicator;
+use crate::engine::store::Store;
+use crate::types::extras::PREPARED;
+use crate::types::{JobId, JobImage, KeyMark, Millis, NodeIndex, NodeSet};
+
+/// How long a node that is asked may be silent, or one that should be there may lack its link. Then it counts as one that does
+/// not know the key, and the next searches do not wait for it until it has answered.
+const ANSWER_TIME: Millis = Millis(500);
+/// How often it is looked whether there is a link.
+const LINK_CHECK: Millis = Millis(20);
+/// How many nodes are asked first.
+const FIRST_ASKED: usize = 2;
+/// How long a node waits that gives way to another one: so long, and up to three times as long by chance.
+const GIVE_WAY: Millis = Millis(20);
+
+impl Searches {
+    /// Asks the next nodes whether they know the key. When all have answered, it is free.
+    pub(super) fn ask_on(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        out: &mut Effects,
+    ) {
+        let search = &self.by_key[&key];
+        let others = store.nodes.reachable().intersection(store.nodes.those_maybe_with(KEYS));
+        let rest = others.without(search.asked);
+        let able = rest.intersection(store.nodes.linked()).intersection(store.nodes.holders_of_keys());
+        if able.is_empty() {
+            // A node that has just been started finds the others in a moment.
+            let missing = rest.without(self.unheard);
+            if !missing.is_empty() && store.rt.now.since(search.began) < ANSWER_TIME {
+                return self.plan_search(store, key, store.rt.now + LINK_CHECK);
+            }
+            self.unheard = self.unheard.union(missing);
+            return self.key_is_free(store, replicator, key, out);
+        }
+        let place = PlaceName::within_queue(&search.queue, &search.key);
+        let asked =
+            if search.asked.is_empty() { store.nodes.nearest_to(place, able, FIRST_ASKED) } else { able };
+        let unheard = self.unheard;
+        let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
+        search.asked = search.asked.union(asked);
+        search.silent = asked.without(unheard);
+        let is_answered = search.silent.is_empty();
+        let adds = search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_)));
+        let message = Message::AskKey { key, question: search.question, job: search.id, adds };
+        store.nodes.send_all(asked, &message, out);
+        if is_answered {
+            return self.ask_on(store, replicator, key, out);
+        }
+        self.plan_search(store, key, store.rt.now + ANSWER_TIME);
+    }
+
+    /// ASKKEY: another node looks for a key.
+    pub(crate) fn ask_key(
+        &self,
+        store: &mut Store,
+        sender: NodeIndex,
+        key: KeyMark,
+        question: u64,
+        (job, adds): (JobId, bool),
+        out: &mut Effects,
+    ) {
+        let (answer, found) = if adds && self.goes_before(store, sender, key) {
+            (KeyAnswer::Wait, None)
+        } else {
+            match find_key(store, key) {
+                Some(Known { id, stage, is_prepared }) => {
+                    // Only its image tells that a job is prepared.
+                    let image = if adds && !is_prepared { None } else { show::image_for_show(store, id) };
+                    (KeyAnswer::Known(id, stage), image)
+                }
+                None if store.remembers(&job) => (KeyAnswer::Used, None),
+                None => (KeyAnswer::Free, None),
+            }
+        };
+        let message = Message::KeyIs { key, question, answer, job: found.map(Box::new) };
+        store.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
+    }
+
+    /// Whether this node is about to add a job with the key, and the other one has to wait.
+    fn goes_before(&self, store: &Store, other: NodeIndex, key: KeyMark) -> bool {
+        let Some(search) = self.by_key.get(&key) else { return false };
+        let adds = search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_)));
+        match search.stage {
+            SearchStage::Creating => true,
+            SearchStage::Ready | SearchStage::GivingWay => false,
+            SearchStage::Asking if !adds => false,
+            SearchStage::Asking => {
+                let has_answered = search.asked.contains(other) && !search.silent.contains(other);
+                let both = NodeSet::only(other).union(NodeSet::only(NodeIndex::MYSELF));
+                let place = PlaceName::within_queue(&search.queue, &search.key);
+                has_answered || store.nodes.home_of(place, both) == Some(NodeIndex::MYSELF)
+            }
+        }
+    }
+
+    /// KEYIS: what another node knows of a key.
+    pub(crate) fn key_is(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        sender: NodeIndex,
+        key: KeyMark,
+        question: u64,
+        answer: KeyAnswer,
+        job: Option<&JobImage<'_>>,
+        out: &mut Effects,
+    ) {
+        self.unheard.remove(sender);
+        let Some(search) = self.by_key.get_mut(&key) else { return };
+        if search.stage != SearchStage::Asking
+            || search.question != question
+            || !search.silent.contains(sender)
+        {
+            return;
+        }
+        search.silent.remove(sender);
+        match answer {
+            KeyAnswer::Free => {}
+            KeyAnswer::Used => search.is_used = true,
+            KeyAnswer::Wait => {
+                search.stage = SearchStage::GivingWay;
+                let pause = GIVE_WAY.0 + store.rt.rng.next_u64() % (2 * GIVE_WAY.0);
+                return self.plan_search(store, key, store.rt.now + Millis(pause));
+            }
+            KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !store.is_over(&id) => {
+                let is_prepared = job.is_some_and(|job| job.extras.get(PREPARED).is_some());
+                let known = Known { id, stage, is_prepared };
+                if self.settles(key, known) {
+                    return self.key_is_known(store, replicator, key, known, job, out);
+                }
+            }
+            KeyAnswer::Known(..) => {
+                self.by_key.get_mut(&key).expect("it was there a moment ago").is_used = true;
+            }
+        }
+        if self.by_key[&key].silent.is_empty() {
+            self.ask_on(store, replicator, key, out);
+        }
+    }
+}

@@ -1,0 +1,396 @@
+//! Unique jobs: of all jobs of a queue with the same key, one exists (ADDJOB … DEDUP). Whatever must happen once, though
+//! several nodes or several tries may cause it, is such a job.
+//!
+//! The node that is to add one asks the others whether they know the key: first two of those on which copies of such a job
+//! are put, which follow from the key, then the rest. If nobody does, it adds the job. If two nodes look for the same key at
+//! the same time, the one that is nearer to the key goes on, and the other one asks again a moment later; but whoever was told
+//! already that the key is free goes first.
+//!
+//! The job's ID follows from its key, and from the minute. So two nodes that cannot talk to each other make the same job if they
+//! do so at about the same time, and when they meet there is one job with several holders. An ID that any of the nodes
+//! remembers is not used again.
+
+pub(crate) mod asking;
+pub(crate) mod resolve;
+pub(crate) mod show;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::admit;
+use crate::bus::KeyStage;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::{AddJob, AddUnique, KeyRequest, OnceAdded, Unique};
+use crate::engine::replication::{Replicator, copy};
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::event::Lifecycle;
+use crate::engine::store::Store;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{KEY, PREPARED, TOKEN, WINDOW};
+use crate::types::{BodyArg, JobId, KeyMark, NodeSet, UnixMillis};
+use resolve::{answer_key, check_predecessor};
+
+/// Nodes that cannot talk to each other make the same job of a key within so long.
+const SAME_ID: u64 = 60_000;
+
+/// What a client wants of a key.
+#[derive(Debug)]
+pub(super) enum Wish {
+    /// That a job has it.
+    Add(Box<Addition>),
+    /// To see the job that has it.
+    Show,
+    /// That the job that has it ends.
+    Cancel,
+}
+
+/// A job that is to be added, as its request says.
+#[derive(Debug)]
+pub(super) struct Addition {
+    /// Without the name of its queue, which the search has.
+    job: AddJob<'static>,
+    unique: Unique,
+    deadline: UnixMillis,
+    /// For THEN: the token of the worker that ends the job before it.
+    token: Option<u64>,
+}
+
+impl Addition {
+    /// For THEN: the job that ends when this one exists.
+    fn predecessor(&self) -> Option<JobId> {
+        match self.unique.once_added {
+            Some(OnceAdded::EndJob { id, .. }) => Some(id),
+            _ => None,
+        }
+    }
+
+    fn is_prepared(&self) -> bool {
+        self.job.extras.get(PREPARED).is_some()
+    }
+
+    /// Whether a job with the key makes this one needless. A prepared job may be rolled back, so it stands only for a repetition
+    /// of itself.
+    fn is_met_by(&self, known: Known) -> bool {
+        Some(known.id) != self.predecessor()
+            && (!known.is_prepared || (self.is_prepared() && !self.unique.replace))
+    }
+}
+
+/// Who wants something of a key; nobody, if this node wants it itself, or if the client has gone.
+#[derive(Debug)]
+pub(super) struct Asker {
+    client: Option<ClientId>,
+    wish: Wish,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SearchStage {
+    /// It is time to begin, or to begin anew.
+    Ready,
+    /// Other nodes were asked.
+    Asking,
+    /// Another node goes first.
+    GivingWay,
+    /// The job is being made.
+    Creating,
+}
+
+/// One key that is looked for.
+#[derive(Debug)]
+pub(super) struct Search {
+    queue: Box<[u8]>,
+    key: Box<[u8]>,
+    askers: VecDeque<Asker>,
+    stage: SearchStage,
+    /// Tells answers to this question from late ones to an earlier one.
+    question: u64,
+    asked: NodeSet,
+    /// Those of them that have not answered.
+    silent: NodeSet,
+    /// The ID of the job if it is a new one.
+    id: JobId,
+    /// Whether somebody remembers a job with this ID.
+    is_used: bool,
+    /// The job that is to go when the new one is there.
+    replaced: Option<JobId>,
+    /// For THEN: an ended job whose window still covers the key. It counts unless the predecessor has the key, and passes it on.
+    ended: Option<Known>,
+    is_inherited: bool,
+    began: UnixMillis,
+    look_at: UnixMillis,
+}
+
+/// All keys that are looked for by this node.
+#[derive(Debug, Default)]
+pub(crate) struct Searches {
+    by_key: BTreeMap<KeyMark, Search>,
+    times: BTreeSet<(UnixMillis, KeyMark)>,
+    ready: Vec<KeyMark>,
+    last_question: u64,
+    /// Nodes that were waited for in vain. They are asked, but nobody waits for them.
+    unheard: NodeSet,
+    /// How many jobs were added that had a key, and how often there was one already.
+    pub(crate) totals: KeyTotals,
+}
+
+/// Totals since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyTotals {
+    /// Jobs with a key that were added here.
+    pub added: u64,
+    /// Requests to add one that found it.
+    pub found: u64,
+}
+
+impl Searches {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.times.first().map(|(at, _)| *at)
+    }
+
+    /// Whether a search begins in the step at hand.
+    pub(crate) fn has_news(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    fn plan(&mut self, key: KeyMark, at: UnixMillis) {
+        let Some(search) = self.by_key.get_mut(&key) else { return };
+        self.times.remove(&(search.look_at, key));
+        search.look_at = at;
+        if !at.is_never() {
+            self.times.insert((at, key));
+        }
+    }
+
+    /// Forgets all searches.
+    pub(crate) fn clear(&mut self) {
+        self.by_key.clear();
+        self.times.clear();
+        self.ready.clear();
+    }
+}
+
+impl Asker {
+    fn new(client: Option<ClientId>, wish: Wish) -> Asker {
+        let job = match &wish {
+            Wish::Add(addition) => size_of::<Addition>() + addition.job.body.len(),
+            Wish::Show | Wish::Cancel => 0,
+        };
+        Asker { client, wish, bytes: size_of::<Asker>() + job }
+    }
+}
+
+/// The job that has a key, and what is done with it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Known {
+    id: JobId,
+    stage: KeyStage,
+    is_prepared: bool,
+}
+
+impl Searches {
+    /// How many jobs with keys were added here since the start, and how often they were there already.
+    pub(crate) fn key_totals(&self) -> KeyTotals {
+        self.totals
+    }
+
+    /// ADDJOB … DEDUP: adds a job, unless there is one with its key.
+    pub(crate) fn add_unique(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        client: Option<ClientId>,
+        request: AddUnique<'_>,
+        out: &mut Effects,
+    ) {
+        let AddUnique { mut job, unique } = request;
+        let key = KeyMark::new(job.queue, &unique.key);
+        let is_plain = !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none();
+        if is_plain
+            && !self.by_key.contains_key(&key)
+            && let Some(known) = find_key(store, key).filter(|known| !known.is_prepared)
+        {
+            return self.answer_known(store, replicator, client, known.id, &unique, out);
+        }
+        let token = job.extras.number(TOKEN);
+        if token.is_some() {
+            job.extras.remove(TOKEN);
+        }
+        let queue: Box<[u8]> = job.queue.into();
+        job.extras.set(KEY, &[&key.0[..], &unique.key].concat());
+        if let Some(window) = unique.window {
+            job.extras.set(WINDOW, &window.0.to_le_bytes());
+        }
+        let deadline = copy::replication_deadline(store, job.timeout);
+        let name = unique.key.clone();
+        let body = BodyArg::Kept(job.body.into_body());
+        let job = AddJob {
+            queue: b"",
+            body,
+            timeout: job.timeout,
+            replicate: job.replicate,
+            ttl: job.ttl,
+            retry: job.retry,
+            delay: job.delay,
+            at: job.at,
+            maxlen: job.maxlen,
+            replication: job.replication,
+            extras: job.extras,
+        };
+        let addition = Addition { job, unique, deadline, token };
+        if let Err(why) = check_predecessor(store, &addition, false) {
+            return answer_key(client, Reply::Refused(why), out);
+        }
+        let wish = Wish::Add(Box::new(addition));
+        self.search(store, key, &queue, &name, Asker::new(client, wish));
+    }
+
+    /// SHOW KEY and CANCEL KEY.
+    pub(crate) fn ask_about_key(&mut self, store: &mut Store, client: ClientId, request: &KeyRequest<'_>) {
+        let (queue, name, wish) = match request {
+            KeyRequest::Show { queue, key } => (queue, key, Wish::Show),
+            KeyRequest::Cancel { queue, key } => (queue, key, Wish::Cancel),
+        };
+        self.search(store, KeyMark::new(queue, name), queue, name, Asker::new(Some(client), wish));
+    }
+
+    /// Looks at a search again at this time; never, if somebody else brings it on.
+    fn plan_search(&mut self, store: &mut Store, key: KeyMark, at: UnixMillis) {
+        self.plan(key, at);
+        store.rt.work_by(at);
+    }
+
+    fn search(&mut self, store: &mut Store, key: KeyMark, queue: &[u8], name: &[u8], asker: Asker) {
+        store.memory.waiters += asker.bytes;
+        if let Some(client) = asker.client {
+            store.rt.blocked.insert(client, WaitsFor::Key);
+        }
+        let search = self.by_key.entry(key).or_insert_with(|| Search {
+            queue: queue.into(),
+            key: name.into(),
+            askers: VecDeque::new(),
+            stage: SearchStage::Ready,
+            question: 0,
+            asked: NodeSet::EMPTY,
+            silent: NodeSet::EMPTY,
+            id: JobId::from_bytes([0; 24]),
+            is_used: false,
+            replaced: None,
+            ended: None,
+            is_inherited: false,
+            began: UnixMillis(0),
+            look_at: UnixMillis::NEVER,
+        });
+        search.askers.push_back(asker);
+        if search.askers.len() == 1 {
+            self.ready.push(key);
+        }
+    }
+
+    /// Begins or goes on with the searches whose turn it is. False if there were none.
+    pub(crate) fn go_on_searching(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) -> bool {
+        if self.ready.is_empty() {
+            return false;
+        }
+        for key in std::mem::take(&mut self.ready) {
+            self.begin_search(store, replicator, key, out);
+        }
+        true
+    }
+
+    /// The time of some searches has come: those who were asked are silent, or those who went first are done.
+    pub(crate) fn search_again(&mut self, store: &mut Store, replicator: &mut Replicator, out: &mut Effects) {
+        const SEARCHES_PER_ADVANCE: usize = 1000;
+        for _ in 0..SEARCHES_PER_ADVANCE {
+            let Some((_, key)) = self.times.first().copied().filter(|(at, _)| *at <= store.rt.now) else {
+                return;
+            };
+            self.plan_search(store, key, UnixMillis::NEVER);
+            let Some(search) = self.by_key.get_mut(&key) else { continue };
+            if search.stage == SearchStage::Asking {
+                let silent = std::mem::take(&mut search.silent);
+                self.unheard = self.unheard.union(silent);
+                self.ask_on(store, replicator, key, out);
+            } else {
+                self.begin_search(store, replicator, key, out);
+            }
+        }
+    }
+
+    fn begin_search(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        out: &mut Effects,
+    ) {
+        let known = find_key(store, key);
+        let Some(search) = self.by_key.get(&key) else { return };
+        let Some(asker) = search.askers.front() else { return };
+        if let SearchStage::Asking | SearchStage::Creating = search.stage {
+            return;
+        }
+        let mut first_id = search.id;
+        if let Wish::Add(addition) = &asker.wish {
+            if addition.deadline <= store.rt.now && search.stage == SearchStage::GivingWay {
+                return self.refuse_front(store, key, Refusal::NotReplicated, out);
+            }
+            let number = if addition.unique.is_cause { 0 } else { store.rt.now.0 - store.rt.now.0 % SAME_ID };
+            let once = admit::may_come_once(store, &search.queue, &addition.job);
+            first_id = JobId::with_key(&search.queue, &search.key, number, !once);
+        }
+        let is_used = store.remembers(&first_id);
+        self.last_question += 1;
+        let question = self.last_question;
+        let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
+        (search.asked, search.silent) = (NodeSet::EMPTY, NodeSet::EMPTY);
+        (search.id, search.is_used, search.replaced) = (first_id, is_used, None);
+        (search.question, search.stage, search.began) = (question, SearchStage::Asking, store.rt.now);
+        (search.ended, search.is_inherited) = (None, false);
+        match known.filter(|known| self.settles(key, *known)) {
+            Some(known) => self.key_is_known(store, replicator, key, known, None, out),
+            None => self.ask_on(store, replicator, key, out),
+        }
+    }
+
+    pub(crate) fn admission_hears(&mut self, event: &Lifecycle) {
+        match *event {
+            Lifecycle::NodeForgotten(node) => self.unheard.remove(node),
+            Lifecycle::Flushed => self.clear(),
+            Lifecycle::NodeBack(_)
+            | Lifecycle::NodeAnswers(_)
+            | Lifecycle::NodeMeetsAgain(_)
+            | Lifecycle::NodeFailed(_)
+            | Lifecycle::CatchingUp(_)
+            | Lifecycle::CoordinatorsChanged
+            | Lifecycle::Leaving(_)
+            | Lifecycle::PolicyChanged
+            | Lifecycle::Restored => {}
+        }
+    }
+}
+
+/// The job that has a key, as far as this node knows.
+pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
+    let jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id)).map(|index| &store.jobs[index]);
+    let alive = jobs.filter(|job| job.phase != Phase::Ended).map(|job| {
+        let stage = if job.is_in_flight() { KeyStage::Working } else { KeyStage::Waits };
+        (job.ctime, Known { id: job.id, stage, is_prepared: store.jobs.extras(job).get(PREPARED).is_some() })
+    });
+    // Of two the later one takes the place of the other.
+    let alive = alive.max_by_key(|(ctime, known)| (!known.is_prepared, *ctime)).map(|(_, known)| known);
+    let ended = || {
+        store.outcomes.with_key(key, store.rt.now).map(|id| Known {
+            id,
+            stage: KeyStage::Over,
+            is_prepared: false,
+        })
+    };
+    alive.filter(|known| !known.is_prepared).or_else(ended).or(alive)
+}

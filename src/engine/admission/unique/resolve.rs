@@ -1,0 +1,366 @@
+//! The end of a search for a key: the askers get the job that has it, or the first of them gets a new one.
+
+use rand::Rng as _;
+
+use super::{Addition, Asker, Known, Search, SearchStage, Searches, Wish, find_key, show};
+use crate::bus::KeyStage;
+use crate::engine::admission::add;
+use crate::engine::admission::admit::Spec;
+use crate::engine::admission::origin::Origin;
+use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::{AddJob, OnceAdded, Unique};
+use crate::engine::replication::Replicator;
+use crate::engine::replication::pending::Then;
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::key_index::mark_of;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::REPLACES;
+use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
+
+impl Searches {
+    /// Whether a job with the key settles what the first asker wants. If not, the search goes on as if the key were free.
+    pub(super) fn settles(&mut self, key: KeyMark, known: Known) -> bool {
+        let Some(search) = self.by_key.get_mut(&key) else { return false };
+        let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front() else { return true };
+        let may_inherit = addition.predecessor().is_some() && !addition.unique.is_cause;
+        if may_inherit && known.stage == KeyStage::Over && Some(known.id) != addition.predecessor() {
+            search.ended = Some(known);
+            return false;
+        }
+        search.is_inherited |= Some(known.id) == addition.predecessor();
+        search.is_used |= known.id == search.id && !addition.unique.is_cause;
+        addition.is_met_by(known)
+    }
+
+    /// A job has the key: all who wait for that are answered. Whoever wants to replace it has to ask everybody first.
+    pub(super) fn key_is_known(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        known: Known,
+        job: Option<&JobImage<'_>>,
+        out: &mut Effects,
+    ) {
+        let Known { id, stage, .. } = known;
+        while let Some(search) = self.by_key.get_mut(&key)
+            && let Some(asker) = search.askers.front()
+        {
+            // Those behind the first asker may want something else of the key, and get a search of their own.
+            if let Wish::Add(addition) = &asker.wish
+                && search.stage == SearchStage::Ready
+                && (!addition.is_met_by(known) || addition.predecessor().is_some())
+            {
+                return;
+            }
+            if let Wish::Add(addition) = &asker.wish
+                && addition.unique.replace
+                && stage == KeyStage::Waits
+            {
+                search.replaced = Some(id);
+                if search.stage == SearchStage::Asking && search.silent.is_empty() {
+                    self.ask_on(store, replicator, key, out);
+                }
+                return;
+            }
+            let is_last = matches!(asker.wish, Wish::Cancel);
+            let (client, wish) = self.pop_front(store, key);
+            match wish {
+                // The producer may roll back, which must not cancel a job that was committed before: it gets an ID that no job has.
+                Wish::Add(addition) if addition.is_prepared() && !known.is_prepared => self.answer_known(
+                    store,
+                    replicator,
+                    client,
+                    id.derive(Derivation::Question, b""),
+                    &addition.unique,
+                    out,
+                ),
+                Wish::Add(addition) => {
+                    self.answer_known(store, replicator, client, id, &addition.unique, out)
+                }
+                Wish::Show => {
+                    let reply = match job {
+                        Some(image) => Reply::Job(Box::new(show::details_of_image(store, image))),
+                        None => store.show(Some(id)),
+                    };
+                    answer_key(client, reply, out);
+                }
+                Wish::Cancel => {
+                    if stage != KeyStage::Over {
+                        replicator.cancel(store, &[id], out);
+                    }
+                    answer_key(client, Reply::Int(i64::from(stage != KeyStage::Over)), out);
+                }
+            }
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    /// No node knows the key.
+    pub(super) fn key_is_free(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        out: &mut Effects,
+    ) {
+        self.plan_search(store, key, UnixMillis::NEVER);
+        if self.by_key[&key].replaced.is_none()
+            && let Some(known) = find_key(store, key)
+            && self.settles(key, known)
+        {
+            // It came while the others were asked.
+            return self.key_is_known(store, replicator, key, known, None, out);
+        }
+        let search = &self.by_key[&key];
+        if let Some(known) = search.ended.filter(|_| !search.is_inherited) {
+            return self.key_is_known(store, replicator, key, known, None, out);
+        }
+        let search = self.by_key.get_mut(&key).expect("its caller has it");
+        let asker = search.askers.front_mut().expect("a search has somebody who wants it");
+        let Wish::Add(addition) = &mut asker.wish else {
+            let (client, wish) = self.pop_front(store, key);
+
+            let reply = if matches!(wish, Wish::Show) { Reply::NoSuchJob } else { Reply::Int(0) };
+            answer_key(client, reply, out);
+
+            return;
+        };
+        if addition.unique.is_cause && search.is_used {
+            // It was there and is over: what was to be done because of the cause was done.
+            let id = search.id;
+            let (client, wish) = self.pop_front(store, key);
+
+            if let Wish::Add(addition) = wish {
+                self.answer_known(store, replicator, client, id, &addition.unique, out);
+            }
+
+            return;
+        }
+        self.create_for_key(store, replicator, key, out);
+    }
+
+    /// Adds the job of the first asker.
+    pub(super) fn create_for_key(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        out: &mut Effects,
+    ) {
+        let now = store.rt.now;
+        if let Some(Asker { wish: Wish::Add(addition), .. }) = self.by_key[&key].askers.front()
+            && let Err(why) = check_predecessor(store, addition, true)
+        {
+            return self.refuse_front(store, key, why, out);
+        }
+        let search = self.by_key.get_mut(&key).expect("its caller has it");
+        let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front_mut() else { return };
+        let needs_new_id = search.is_used || search.replaced.is_some();
+        let origin = if let Some(OnceAdded::Replayed { .. }) = addition.unique.once_added {
+            Origin::Replay
+        } else {
+            Origin::Client
+        };
+        let is_replacement = addition.is_prepared() && addition.unique.replace;
+        let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
+        if is_replacement {
+            // Until the commit the old job stays as it is.
+            extras.set(REPLACES, &search.replaced.take().map_or(Vec::new(), |old| old.text().to_vec()));
+        }
+        let body = std::mem::replace(&mut addition.job.body, BodyArg::Borrowed(b""));
+        let timeout = match addition.deadline.is_never() {
+            true => Millis(0),
+            false => Millis(addition.deadline.since(now).0.max(1)),
+        };
+        let AddJob { replicate, ttl, retry, delay, at, maxlen, replication, .. } = addition.job;
+        let queue = search.queue.clone();
+        search.stage = SearchStage::Creating;
+        let id = if needs_new_id {
+            // By chance, since a key may get many jobs in one millisecond. No minute begins with an odd number.
+            let number = store.rt.ids.next_u64() | 1;
+            JobId::with_key(&queue, &search.key, number, search.id.is_at_least_once())
+        } else {
+            search.id
+        };
+        search.id = id;
+        if store.remembers(&id) {
+            return self.key_refused(store, key, Refusal::NotReplicated, out);
+        }
+        let request = AddJob {
+            queue: &queue,
+            body,
+            timeout,
+            replicate,
+            ttl,
+            retry,
+            delay,
+            maxlen,
+            replication,
+            at,
+            extras,
+        };
+        add::add(
+            store,
+            replicator,
+            Spec { id: Some(id), ..Spec::of(request) },
+            origin,
+            Then::HasKey(key),
+            out,
+        );
+    }
+
+    /// The job exists that was made for a key.
+    pub(crate) fn key_has_job(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        id: JobId,
+        out: &mut Effects,
+    ) {
+        let Some(search) = self.by_key.get_mut(&key) else { return };
+        if search.stage != SearchStage::Creating || search.id != id {
+            return;
+        }
+        let replaced = search.replaced.take();
+        self.totals.added += 1;
+        let (client, wish) = self.pop_front(store, key);
+
+        if let Wish::Add(addition) = wish {
+            once_added(store, replicator, &addition.unique, id, out);
+            let reply = match addition.unique.with_state {
+                true => Reply::JobWithKey { id, is_new: true },
+                false => Reply::JobId(id),
+            };
+            answer_key(client, reply, out);
+        }
+
+        if let Some(old) = replaced {
+            replicator.cancel(store, &[old], out);
+        }
+    }
+
+    /// The job for a key cannot be made, or not with as many copies as were asked for.
+    pub(crate) fn key_refused(&mut self, store: &mut Store, key: KeyMark, why: Refusal, out: &mut Effects) {
+        let is_creating = |search: &Search| search.stage == SearchStage::Creating;
+        if self.by_key.get(&key).is_some_and(is_creating) {
+            self.refuse_front(store, key, why, out);
+        }
+    }
+
+    /// The first who waits for a key gets no job.
+    pub(super) fn refuse_front(&mut self, store: &mut Store, key: KeyMark, why: Refusal, out: &mut Effects) {
+        let (client, wish) = self.pop_front(store, key);
+
+        if let Wish::Add(addition) = wish
+            && let Some(origin) = addition.unique.once_added
+        {
+            store.emit(Event::UniqueJobSettled { origin, result: Err(why) });
+        }
+        answer_key(client, Reply::Refused(why), out);
+    }
+
+    /// Takes out the first who waits, whom the caller answers. The search begins anew for the next one.
+    pub(super) fn pop_front(&mut self, store: &mut Store, key: KeyMark) -> (Option<ClientId>, Wish) {
+        let search = self.by_key.get_mut(&key).expect("somebody waits for it");
+        let asker = search.askers.pop_front().expect("somebody waits for it");
+        store.memory.waiters -= asker.bytes;
+        if search.askers.is_empty() {
+            self.plan_search(store, key, UnixMillis::NEVER);
+            self.by_key.remove(&key);
+        } else {
+            search.stage = SearchStage::Ready;
+            self.ready.push(key);
+        }
+        // A job is added although its client has disconnected: the client may ask again.
+        (asker.client.filter(|client| store.rt.blocked.remove(*client).is_some()), asker.wish)
+    }
+
+    pub(super) fn answer_known(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        client: Option<ClientId>,
+        id: JobId,
+        unique: &Unique,
+        out: &mut Effects,
+    ) {
+        // It may not be safe yet.
+        store.hold_replies(Hold::Policy);
+        self.totals.found += 1;
+        once_added(store, replicator, unique, id, out);
+        let reply = match unique.with_state {
+            true => Reply::JobWithKey { id, is_new: false },
+            false => Reply::JobId(id),
+        };
+        answer_key(client, reply, out);
+    }
+}
+
+/// Whether THEN may add its job: the job before it was not cancelled, and no other worker has got it. A request that is
+/// repeated after its success finds that job over; that is wrong only if the next job turns out to be new.
+pub(super) fn check_predecessor(store: &Store, addition: &Addition, is_new: bool) -> Result<(), Refusal> {
+    let Some(id) = addition.predecessor() else { return Ok(()) };
+    if store.cancelled.contains(&id, store.rt.now) {
+        return Err(Refusal::Cancelled);
+    }
+    let alive = store.jobs.find(&id).filter(|index| store.jobs[*index].phase != Phase::Ended);
+    let is_stale = addition
+        .token
+        .is_some_and(|token| alive.map_or(is_new, |index| !store.is_token_current(index, token, false)));
+    if is_stale { Err(Refusal::Stale) } else { Ok(()) }
+}
+
+/// A prepared job is being committed, and takes its key: it replaces the job that has it, or is not needed. False if it
+/// is not.
+pub(crate) fn claim_key(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
+    let extras = store.jobs.extras(&store.jobs[index]);
+    let Some(key) = mark_of(extras) else { return true };
+    let other = find_key(store, key).filter(|known| !known.is_prepared);
+    let Some(replaced) = extras.get(REPLACES) else { return other.is_none() };
+    let replaced = match other {
+        Some(Known { id, stage: KeyStage::Waits, .. }) => Some(id),
+        Some(_) => return false,
+        None => JobId::parse(replaced).ok().filter(|id| !store.is_over(id)),
+    };
+    if let Some(id) = replaced {
+        replicator.cancel(store, &[id], out);
+    }
+    true
+}
+
+/// The job exists: does what was to be done then.
+pub(super) fn once_added(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    unique: &Unique,
+    job: JobId,
+    out: &mut Effects,
+) {
+    match &unique.once_added {
+        None => {}
+        Some(OnceAdded::EndJob { id, result }) => {
+            store.hold_replies(Hold::Policy);
+            replicator.ack_job(store, *id, result.as_deref(), out);
+        }
+        Some(origin) => store.emit(Event::UniqueJobSettled { origin: origin.clone(), result: Ok(job) }),
+    }
+}
+
+pub(super) fn answer_key(client: Option<ClientId>, reply: Reply, out: &mut Effects) {
+    if let Some(client) = client {
+        out.reply(client, reply);
+    }
+}

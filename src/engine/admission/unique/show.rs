@@ -1,0 +1,52 @@
+//! Jobs as they are shown at nodes that do not hold them.
+
+use crate::engine::api::reply::{JobDetails, Reply};
+use crate::engine::api::request::states::JobState;
+use crate::engine::store::Store;
+use crate::types::extras::ENDED;
+use crate::types::{Body, BodyArg, JobId, JobImage, Span32};
+
+/// The job, or its outcome, for a client of another node that wants to see it.
+pub(super) fn image_for_show(store: &Store, id: JobId) -> Option<JobImage<'static>> {
+    let Reply::Job(details) = store.show(Some(id)) else { return None };
+    Some(JobImage {
+        id,
+        state: details.state as u8,
+        flags: 0,
+        replicate: details.replicate,
+        expires_at: store.rt.now + details.ttl,
+        ctime: details.ctime,
+        delay: Span32::new(details.delay),
+        retry: Span32::new(details.retry),
+        nacks: details.nacks,
+        additional_deliveries: details.additional_deliveries,
+        queue: details.queue.map(Vec::from).unwrap_or_default().into(),
+        body: BodyArg::Kept(details.body.unwrap_or_else(|| Body::copied(b""))),
+        nodes: details.nodes_delivered.into(),
+        extras: details.extras,
+    })
+}
+
+/// What another node has said of a job, as SHOW tells it. When it is queued next only its holders know.
+pub(super) fn details_of_image(store: &Store, image: &JobImage<'_>) -> JobDetails {
+    let is_over = image.extras.get(ENDED).is_some();
+    JobDetails {
+        id: image.id,
+        queue: (!is_over).then(|| (*image.queue).into()),
+        state: JobState::ALL.get(usize::from(image.state)).copied().unwrap_or(JobState::Active),
+        replicate: image.replicate,
+        ttl: image.expires_at.since(store.rt.now),
+        ctime: image.ctime,
+        delay: image.delay.millis(),
+        retry: image.retry.millis(),
+        nacks: image.nacks,
+        additional_deliveries: image.additional_deliveries,
+        nodes_delivered: image.nodes.to_vec(),
+        nodes_confirmed: Vec::new(),
+        next_requeue: None,
+        next_awake: None,
+        body: (!is_over).then(|| image.body.clone().into_body()),
+        extras: image.extras.to_static(),
+        in_flight: false,
+    }
+}

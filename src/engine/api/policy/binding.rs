@@ -1,0 +1,26 @@
+//! Bindings of queues to topics, as the policy of a topic stores them.
+
+use crate::types::Filter;
+
+/// A queue that gets the jobs of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Binding {
+    /// Its name.
+    pub queue: Box<[u8]>,
+    /// Which jobs; all if there is none.
+    pub filter: Option<Filter>,
+    /// Whether it was made for the topic by name, not by a pattern.
+    pub(crate) is_exact: bool,
+}
+
+impl Binding {
+    /// The binding that a field of the topic's policy says.
+    pub(crate) fn read(field: &[u8], value: &[u8], is_exact: bool) -> Option<Binding> {
+        let queue = field.strip_prefix(BIND)?.into();
+        let filter = if value.is_empty() { None } else { Some(Filter::parse(value).ok()?) };
+        Some(Binding { queue, filter, is_exact })
+    }
+}
+
+/// What the name of a field begins with that binds a queue to a topic. The rest is the name of the queue, the value the filter.
+pub(crate) const BIND: &[u8] = b"bind/";

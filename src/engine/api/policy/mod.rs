@@ -1,0 +1,314 @@
+//! The table of what queues can be told: the one place where a field of their policy is declared.
+//!
+//! QCONF, the manual and [`Policy`] come from these rows. Whoever adds one reads it where it matters, from
+//! `Store::policy`, and prints the manual anew: `UPDATE_GOLDEN=1 cargo test --test docs`.
+
+pub(crate) mod binding;
+pub(crate) mod purge;
+pub(crate) mod values;
+
+use super::request::PauseState;
+use crate::types::extras::{DEAD_LETTER, KEEP};
+use crate::types::value::{ByteSize, Value, ValueError, one};
+use crate::types::{Extras, Millis, Span32, UnixMillis, limits};
+use binding::Binding;
+use purge::Purge;
+use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
+
+/// Makes of rows
+///
+/// ```text
+/// /// What it is for. How to choose it.
+/// Variant = "name", field: Type = default, check function;
+/// ```
+///
+/// the struct [`Policy`] with a field for each, the enum [`PolicyField`] that names them, and the functions that go from
+/// one to the other. `check` is optional. Defaults are constants.
+macro_rules! fields {
+    ($(
+        $(#[doc = $doc:literal])+
+        $variant:ident = $name:literal, $field:ident: $type:ty = $default:expr $(, check $check:path)? ;
+    )+) => {
+        /// What a queue is told to do: the value that holds for each field.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub struct Policy {
+            $( $(#[doc = $doc])+ pub $field: $type, )+
+            /// The queues that get its jobs instead, if it is a topic. No field of QCONF, since there may be many: `QBIND` sets them.
+            pub bindings: Vec<Binding>,
+            /// What `QPURGE … WHERE` has ended. No field of QCONF either.
+            pub purges: Vec<Purge>,
+            /// The names of the tenants that the queue belongs to.
+            pub tenants: Vec<Box<[u8]>>,
+            /// Whether jobs that are added get something by it: their outcome is kept, they are distributed, or a tenant pays.
+            pub says_more: bool,
+        }
+
+        impl Policy {
+            /// The policy of a queue that was told nothing.
+            pub const DEFAULT: Policy =
+                Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
+        }
+
+        /// The name of a field.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum PolicyField {
+            $(
+                #[doc = concat!("`", $name, "`")]
+                $variant,
+            )+
+        }
+
+        impl PolicyField {
+            /// All fields, in the order of the table.
+            pub const ALL: &[PolicyField] = &[$( PolicyField::$variant, )+];
+
+            /// What QCONF calls it.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $( PolicyField::$variant => $name, )+
+                }
+            }
+
+            /// What it is for and how to choose it, in lines. The first says what it is.
+            pub const fn doc(self) -> &'static [&'static str] {
+                match self {
+                    $( PolicyField::$variant => &[$($doc),+], )+
+                }
+            }
+
+            /// Reads a value. Returns it as all nodes store it: the same for all ways to write it.
+            pub fn parse(self, word: &[u8]) -> Result<Box<[u8]>, ValueError> {
+                let mut policy = Policy::DEFAULT;
+                policy.set(self, word)?;
+                Ok(policy.show(self).into())
+            }
+        }
+
+        impl Policy {
+            /// Reads `word` as the value of `field`; leaves all as it was if it is none.
+            pub(crate) fn set(&mut self, field: PolicyField, word: &[u8]) -> Result<(), ValueError> {
+                match field {
+                    $( PolicyField::$variant => {
+                        let value = <$type as Value>::parse(&[word])?;
+                        $( $check(&value)?; )?
+                        self.$field = value;
+                    } )+
+                }
+                Ok(())
+            }
+
+            /// The value of `field`, as QCONF GET answers it.
+            pub fn show(&self, field: PolicyField) -> Vec<u8> {
+                match field {
+                    $( PolicyField::$variant => Value::show(&self.$field), )+
+                }
+            }
+        }
+    };
+}
+
+fields! {
+    /// `none`, `in` (reject new jobs), `out` (deliver none) or `all`. `PAUSE … BCAST` also sets it.
+    Pause = "pause", pause: PauseState = PauseState::NONE;
+
+    /// Default `RETRY`; 0 is at most once. `default` is a tenth of the TTL, at most five minutes.
+    Retry = "retry", retry: Option<Span32> = None;
+
+    /// Default `TTL`.
+    Ttl = "ttl", ttl: Span32 = Span32::new(limits::DEFAULT_TTL), check some_time;
+
+    /// Default `REPLICATE`. `default` is 3, or the number of nodes if fewer.
+    Replicate = "replicate", replicate: Option<u16> = None, check at_least_one_copy;
+
+    /// Minimum and maximum of the exponential [backoff](../guides/retries-and-dead-letters.md), such as `10s..1h`.
+    Backoff = "backoff", backoff: Backoff = Backoff::Default;
+
+    /// Deliveries before a job is dead-lettered; 0 is unlimited.
+    MaxDeliveries = "max-deliveries", max_deliveries: u32 = 0;
+
+    /// The dead-letter queue. `default` appends `.dead` to the queue's name.
+    DeadQueue = "dead-queue", dead_queue: DeadQueue = DeadQueue::Default;
+
+    /// TTL of dead letters.
+    DeadTtl = "dead-ttl", dead_ttl: Span32 = Span32::new(Millis(7 * 86_400_000)), check some_time;
+
+    /// Whether expired jobs are dead-lettered too.
+    DeadExpired = "dead-expired", dead_expired: bool = false;
+
+    /// Maximum age of a job for `WORKING`. `default` is half its TTL.
+    WorkingLimit = "working-limit", working_limit: Option<Span32> = None;
+
+    /// Default `KEEP`: how long a job's outcome and result are retained.
+    Keep = "keep", keep: Span32 = Span32::ZERO;
+
+    /// `fifo` or `lifo`, within a priority.
+    Order = "order", order: QueueOrder = QueueOrder::Fifo;
+
+    /// Waiting time that raises a job by one priority level; 0 disables it. Ignored with `lifo`.
+    Aging = "aging", aging: Span32 = Span32::ZERO;
+
+    /// Cluster-wide delivery rate, such as `100/s`, `30/m` or `1000/h`; 0 is unlimited.
+    Rate = "rate", rate: Rate = Rate::NONE;
+
+    /// Cluster-wide limit on leased jobs; 0 is unlimited.
+    InFlight = "in-flight", in_flight: u32 = 0;
+
+    /// Cluster-wide limit on leased jobs per group, up to 1000; 0 is unlimited. Only 1 preserves order.
+    GroupInFlight = "group-in-flight", group_in_flight: u16 = 1, check few_jobs;
+
+    /// In a network partition, groups continue on both sides (`soft`) or only with a majority (`strict`).
+    GroupOrder = "group-order", group_order: GroupOrder = GroupOrder::Soft;
+
+    /// Whether groups are served round-robin, with ungrouped jobs as one group.
+    /// Priority still comes first; `aging` and `order` do not apply between groups.
+    Fair = "fair", fair: bool = false;
+
+    /// Limit on waiting jobs per node; 0 is unlimited.
+    MaxLength = "max-length", max_length: u32 = 0;
+
+    /// Limit on the bodies of waiting jobs per node, such as `500mb`; 0 is unlimited.
+    MaxBytes = "max-bytes", max_bytes: ByteSize = ByteSize(0);
+
+    /// What a [full queue](../guides/queue-limits.md) does: `reject`, `drop-oldest`, `drop-newest` or `dead`.
+    Overflow = "overflow", overflow: Overflow = Overflow::Reject;
+
+    /// Time without workers after which a bound queue is deleted with its bindings and jobs; 0 disables it.
+    /// Suspended while a node is down.
+    IdleDelete = "idle-delete", idle_delete: Span32 = Span32::ZERO;
+
+    /// Whether bodies up to 128 KiB are retained too, for `QREAD` and `REPLAY`.
+    KeepBody = "keep-body", keep_body: bool = false;
+
+    /// A [tenant's](../operations/security.md#tenants) limit on unfinished jobs per node; 0 is unlimited.
+    TenantMaxJobs = "tenant-max-jobs", tenant_max_jobs: u32 = 0;
+
+    /// A tenant's limit on the bodies of those jobs; 0 is unlimited.
+    TenantMaxBytes = "tenant-max-bytes", tenant_max_bytes: ByteSize = ByteSize(0);
+
+    /// A tenant's limit on added jobs per node, such as `100/s`; 0 is unlimited.
+    TenantRate = "tenant-rate", tenant_rate: Rate = Rate::NONE;
+
+    /// A tenant's limit on connections per node; 0 is unlimited.
+    TenantMaxConnections = "tenant-max-connections", tenant_max_connections: u32 = 0;
+
+    /// Jobs created up to this Unix millisecond are deleted. `QPURGE` sets it.
+    PurgedUntil = "purged-until", purged_until: UnixMillis = UnixMillis(0);
+}
+
+impl PolicyField {
+    /// The fields that make a name a tenant.
+    pub const OF_TENANTS: [PolicyField; 4] = [
+        PolicyField::TenantMaxJobs,
+        PolicyField::TenantMaxBytes,
+        PolicyField::TenantRate,
+        PolicyField::TenantMaxConnections,
+    ];
+
+    /// The field called `name`, in any case.
+    pub fn named(name: &[u8]) -> Option<PolicyField> {
+        PolicyField::ALL.iter().find(|field| field.name().as_bytes().eq_ignore_ascii_case(name)).copied()
+    }
+}
+
+fn some_time(ttl: &Span32) -> Result<(), ValueError> {
+    if ttl.is_zero() { Err(ValueError::Expected("longer than nothing")) } else { Ok(()) }
+}
+
+/// A vote names as many jobs.
+fn few_jobs(jobs: &u16) -> Result<(), ValueError> {
+    if *jobs > 1000 { Err(ValueError::OutOfRange { min: 0, max: 1000 }) } else { Ok(()) }
+}
+
+fn at_least_one_copy(copies: &Option<u16>) -> Result<(), ValueError> {
+    if *copies == Some(0) { Err(ValueError::OutOfRange { min: 1, max: u64::from(u16::MAX) }) } else { Ok(()) }
+}
+
+impl Value for UnixMillis {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        Millis::parse(words).map(|Millis(since)| UnixMillis(since.min(LATEST)))
+    }
+
+    fn show(&self) -> Vec<u8> {
+        self.0.to_string().into_bytes()
+    }
+}
+
+/// The last time that a job can be created at: in the year 2554.
+const LATEST: u64 = u64::MAX / 1_000_000 - 1;
+
+impl Value for PauseState {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        const EXPECTED: &str = "one of none, in, out, all";
+        let word = one(words, EXPECTED)?;
+        let states = [(false, false), (true, false), (false, true), (true, true)];
+        let mut states = states.into_iter().map(|(input, output)| PauseState { input, output });
+        let state = states.find(|state| state.word().as_bytes().eq_ignore_ascii_case(word));
+        state.ok_or(ValueError::Expected(EXPECTED))
+    }
+
+    fn show(&self) -> Vec<u8> {
+        self.word().into()
+    }
+}
+
+/// The fields as a table in Markdown, for docs/reference/queue-policy.md.
+pub fn policy_manual() -> String {
+    let mut text = String::from("| Field | Default | Meaning |\n| --- | --- | --- |\n");
+    for field in PolicyField::ALL {
+        let default = String::from_utf8_lossy(&Policy::DEFAULT.show(*field)).into_owned();
+        let doc: Vec<&str> = field.doc().iter().map(|line| line.trim()).collect();
+        text += &format!("| `{}` | `{default}` | {} |\n", field.name(), doc.join(" "));
+    }
+    text
+}
+
+impl Policy {
+    /// Gives a new job of the queue the queue's `keep`, unless the job has a KEEP of its own.
+    pub(crate) fn add_keep(&self, extras: &mut Extras<'_>) {
+        if !self.keep.is_zero() && extras.get(KEEP).is_none() {
+            extras.set(KEEP, &self.keep.millis().0.to_le_bytes());
+        }
+    }
+
+    /// Whether the queue has a length limit at which it refuses new jobs.
+    #[inline]
+    pub(crate) fn rejects_when_full(&self) -> bool {
+        (self.max_length > 0 || self.max_bytes.0 > 0) && self.overflow == Overflow::Reject
+    }
+
+    /// Whether a job with these extras may get a dead letter when it expires. Then a start must not drop it unseen.
+    pub(crate) fn may_dead_letter_expired(&self, extras: &Extras<'_>) -> bool {
+        (self.dead_expired || self.max_deliveries > 0) && extras.get(DEAD_LETTER).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_are_values_that_can_be_written() {
+        for field in PolicyField::ALL {
+            let shown = Policy::DEFAULT.show(*field);
+            assert_eq!(field.parse(&shown).as_deref(), Ok(&shown[..]), "{}", field.name());
+            assert_eq!(PolicyField::named(field.name().to_uppercase().as_bytes()), Some(*field));
+        }
+    }
+
+    #[test]
+    fn all_ways_to_write_a_value_are_stored_alike() {
+        for (field, word, stored) in [
+            (PolicyField::Pause, "IN", "in"),
+            (PolicyField::Retry, "300", "5m"),
+            (PolicyField::Retry, "DEFAULT", "default"),
+            (PolicyField::Replicate, "03", "3"),
+        ] {
+            assert_eq!(field.parse(word.as_bytes()).as_deref(), Ok(stored.as_bytes()), "{word}");
+        }
+        for (field, word) in
+            [(PolicyField::Pause, "yes"), (PolicyField::Retry, "soon"), (PolicyField::Replicate, "0")]
+        {
+            assert!(field.parse(word.as_bytes()).is_err(), "{word}");
+        }
+    }
+}

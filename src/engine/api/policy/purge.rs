@@ -1,0 +1,54 @@
+//! Purges, as the policy of a queue stores them: a time, and for `QPURGE … WHERE` a filter.
+
+use super::{Policy, PolicyField};
+use crate::types::value::Value as _;
+use crate::types::{Ctime, Filter, UnixMillis};
+
+/// Whether a purge until then ends a job that was created at this time; 0 is no purge.
+pub(crate) fn was_purged(created: Ctime, purged_until: UnixMillis) -> bool {
+    purged_until > UnixMillis(0) && created.millis() <= purged_until
+}
+
+/// What the name of a field begins with that holds the time of a purge with a filter.
+pub(crate) const PURGED_WHERE: &[u8] = b"purged-until where ";
+
+/// The same for a filter that compares a quoted number as text. Under `PURGED_WHERE` such a value counts as a number: a
+/// stored purge must keep its meaning, or an upgrade would delete jobs that it spared. Nodes before 0.2.0 skip this field.
+pub(crate) const PURGED_WHERE_TEXT: &[u8] = b"purged-until where-text ";
+
+/// Whether a field holds the time of a purge, with a filter or without.
+pub(crate) fn is_of_purge(field: &[u8]) -> bool {
+    field.starts_with(PolicyField::PurgedUntil.name().as_bytes())
+}
+
+/// A QPURGE with a filter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Purge {
+    filter: Filter,
+    until: UnixMillis,
+}
+
+impl Purge {
+    /// The purge that a field of a queue's policy says.
+    pub(crate) fn read(field: &[u8], value: &[u8]) -> Option<Purge> {
+        let filter = match field.strip_prefix(PURGED_WHERE) {
+            Some(text) => Filter::parse(text).ok()?.with_numbers_unquoted(),
+            None => Filter::parse(field.strip_prefix(PURGED_WHERE_TEXT)?).ok()?,
+        };
+        Some(Purge { filter, until: UnixMillis::parse(&[value]).ok()? })
+    }
+}
+
+impl Policy {
+    /// Whether a purge has ended a job that was created at this time. `passes` tells whether a filter lets the job pass.
+    #[inline]
+    pub(crate) fn has_purged(&self, created: Ctime, passes: impl Fn(&Filter) -> bool) -> bool {
+        was_purged(created, self.purged_until)
+            || self.purges.iter().any(|purge| was_purged(created, purge.until) && passes(&purge.filter))
+    }
+
+    /// The time of the last purge; 0 if there was none.
+    pub(crate) fn last_purge(&self) -> UnixMillis {
+        self.purges.iter().map(|purge| purge.until).fold(self.purged_until, UnixMillis::max)
+    }
+}

@@ -1,0 +1,35 @@
+//! Which members understand a feature, for those who have to ask or tell them something.
+
+use super::Cluster;
+use crate::bus::Features;
+use crate::types::NodeSet;
+
+impl Cluster {
+    /// The nodes that understand HELDBACK.
+    pub(crate) fn those_with_backoff(&self) -> NodeSet {
+        self.those_with(Features::BATCH.and(Features::SKIPS))
+    }
+
+    /// The other members that can be asked now.
+    pub(crate) fn responsive(&self) -> NodeSet {
+        self.those_with(Features::SKIPS).intersection(self.linked())
+    }
+
+    /// The nodes that hold jobs with keys.
+    pub(crate) fn holders_of_keys(&self) -> NodeSet {
+        self.those_with(KEYS)
+    }
+
+    /// The nodes that have not said on their present link what they know.
+    pub(crate) fn silent_nodes(&self) -> NodeSet {
+        self.those_maybe_with(Features::EXTRAS).without(self.those_with(Features::EXTRAS))
+    }
+
+    /// More than half of the members.
+    pub(crate) fn majority(&self) -> u16 {
+        (self.size() / 2 + 1) as u16
+    }
+}
+
+/// What a node must announce to hold jobs with keys.
+pub(crate) const KEYS: Features = Features::BATCH.and(Features::EXTRAS).and(Features::KEYS);

@@ -1,0 +1,106 @@
+//! Which nodes a name belongs to: every node puts all nodes into the same order, which follows from the name and the
+//! nodes' IDs alone (rendezvous hashing). The first of those that can be reached is the home of the name. So two nodes find
+//! the same place without asking anybody, and when a node comes or goes only the names move for which it is the first.
+
+use super::Cluster;
+use crate::types::{NodeId, NodeIndex, NodeSet};
+
+/// What is looked for: the name of a queue, or of something in a queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlaceName(u64);
+
+impl PlaceName {
+    /// A queue.
+    pub(crate) fn of_queue(queue: &[u8]) -> PlaceName {
+        PlaceName(hash(FNV_START, queue))
+    }
+
+    /// A name that counts within a queue: a key, or a group.
+    pub(crate) fn within_queue(queue: &[u8], name: &[u8]) -> PlaceName {
+        PlaceName(hash(hash(hash(FNV_START, queue), b"\0"), name))
+    }
+
+    /// A schedule.
+    pub(crate) fn of_schedule(name: &[u8]) -> PlaceName {
+        PlaceName(hash(hash(FNV_START, b"schedule\0"), name))
+    }
+
+    /// How much a node is drawn to the name.
+    fn weight(self, node: NodeId) -> u64 {
+        let start = *node.bytes().first_chunk().expect("an ID has 20 bytes");
+        let mut mixed = self.0 ^ u64::from_be_bytes(start);
+        // The last steps of SplitMix64.
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}
+
+const FNV_START: u64 = 0xcbf2_9ce4_8422_2325;
+
+/// The same on all nodes and machines: FNV-1a.
+fn hash(start: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(start, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
+}
+
+impl Cluster {
+    /// The first of these nodes, which may contain this one, in the order of a name.
+    pub(crate) fn home_of(&self, name: PlaceName, nodes: NodeSet) -> Option<NodeIndex> {
+        nodes.iter().max_by_key(|node| self.draw(name, *node))
+    }
+
+    /// These nodes, which may contain this one, in the order of a name: its home first.
+    pub(crate) fn homes_of(&self, name: PlaceName, nodes: NodeSet) -> Vec<NodeIndex> {
+        let mut order: Vec<NodeIndex> = nodes.iter().collect();
+        order.sort_by_cached_key(|node| std::cmp::Reverse(self.draw(name, *node)));
+        order
+    }
+
+    /// The set of the first `count` of these nodes in the order of a name.
+    pub(crate) fn nearest_to(&self, name: PlaceName, nodes: NodeSet, count: usize) -> NodeSet {
+        let mut nearest = NodeSet::EMPTY;
+        self.homes_of(name, nodes).into_iter().take(count).for_each(|node| nearest.insert(node));
+        nearest
+    }
+
+    fn draw(&self, name: PlaceName, node: NodeIndex) -> (u64, NodeId) {
+        let id = self.id(node);
+        (name.weight(id), id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(number: u64) -> NodeId {
+        let mut bytes = [0; 20];
+        bytes[..8].copy_from_slice(&number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
+        NodeId::from_bytes(bytes)
+    }
+
+    /// Of 10,000 names, how many belong to each node.
+    fn shares(nodes: &[NodeId]) -> Vec<usize> {
+        let mut shares = vec![0; nodes.len()];
+        for number in 0..10_000 {
+            let name = PlaceName::within_queue(b"mails", format!("order-{number}").as_bytes());
+            let home = (0..nodes.len()).max_by_key(|node| name.weight(nodes[*node]));
+            shares[home.expect("there are nodes")] += 1;
+        }
+        shares
+    }
+
+    #[test]
+    fn names_are_spread_evenly_and_only_those_of_a_lost_node_move() {
+        let nodes = [node(1), node(2), node(3), node(4)];
+        let (all, without_last) = (shares(&nodes), shares(&nodes[..3]));
+        assert!(all.iter().all(|share| (2300..2700).contains(share)), "{all:?}");
+        assert!((0..3).all(|node| without_last[node] > all[node]), "{all:?}, {without_last:?}");
+    }
+
+    #[test]
+    fn a_name_has_the_same_weight_in_every_version() {
+        assert_eq!(PlaceName::of_queue(b"mails").weight(node(1)), 0x75bd_b0d2_bdc0_ee9d);
+        assert_eq!(PlaceName::within_queue(b"mails", b"order-17").weight(node(1)), 0xd186_1b93_7428_550e);
+    }
+}

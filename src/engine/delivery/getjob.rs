@@ -1,0 +1,453 @@
+//! Clients that wait for a job: who is next in which line, and when they give up.
+//!
+//! A client waits in the line of every queue that it named, under one key. When it leaves, its places in the
+//! lines become void and are skipped; a line that is mostly void is tidied, so waiting costs amortised O(1).
+//!
+//! Invariants: a client waits at most once; a line counts exactly its places that are not void.
+
+use super::Delivery;
+use super::patterns::PatternWait;
+use super::routing::matching::POLL;
+use super::routing::transfer::Need;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::{GetJob, Wait, With};
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::queue::Queue;
+use crate::engine::store::queue::line::WaiterKey;
+use crate::types::{Millis, UnixMillis};
+
+#[derive(Debug)]
+struct Waiter {
+    client: ClientId,
+    queues: Box<[QueueId]>,
+    deadline: UnixMillis,
+    with: With,
+    lease: Option<Millis>,
+    /// For a client that wants an answer at once: the queues for which other nodes were not asked yet, the next one last.
+    #[allow(clippy::box_collection, reason = "8 bytes instead of 24 for every client that waits")]
+    polls: Option<Box<Vec<QueueId>>>,
+    /// What the client goes on with at the deadline, if that is not the end of its wait.
+    next: Option<Box<Next>>,
+}
+
+/// What a client goes on with after waiting in vain.
+#[derive(Debug)]
+enum Next {
+    /// It named its queues by a pattern, which may match other queues by then.
+    Pattern(PatternWait),
+    /// It has waited for a permit of one queue, and now takes from all of its queues.
+    Fetch { queues: Vec<Box<[u8]>>, count: u64, wait: Wait },
+}
+
+/// How long a client waits for the coordinator's answer about a permit before it turns to its other queues.
+const PERMIT_TIMEOUT: Millis = Millis(100);
+
+#[derive(Debug, Default)]
+struct Slot {
+    serial: u32,
+    waiter: Option<Waiter>,
+}
+
+/// All waiting clients.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    slots: Vec<Slot>,
+    free: Vec<u32>,
+    /// The clients that wait for a permit of one queue although they have named others.
+    for_permits: Vec<(QueueId, WaiterKey)>,
+}
+
+impl Waiters {
+    pub(crate) fn is_live(&self, key: WaiterKey) -> bool {
+        let slot = &self.slots[key.slot as usize];
+        slot.serial == key.serial && slot.waiter.is_some()
+    }
+
+    fn insert(&mut self, waiter: Waiter) -> WaiterKey {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(Slot::default());
+            self.slots.len() as u32 - 1
+        });
+
+        let entry = &mut self.slots[slot as usize];
+        entry.serial = entry.serial.wrapping_add(1);
+        entry.waiter = Some(waiter);
+        WaiterKey { slot, serial: entry.serial }
+    }
+
+    /// The next queue for which other nodes are to be asked on behalf of a client that still waits.
+    pub(super) fn next_poll(&mut self, key: WaiterKey) -> Option<QueueId> {
+        let slot = &mut self.slots[key.slot as usize];
+        if slot.serial != key.serial {
+            return None;
+        }
+        slot.waiter.as_mut()?.polls.as_mut()?.pop()
+    }
+
+    fn remove(&mut self, slot: u32) -> Waiter {
+        let waiter = self.slots[slot as usize].waiter.take().expect("only slots in use are removed");
+
+        self.free.push(slot);
+        waiter
+    }
+
+    /// How many places a queue's line must have; for the audit.
+    pub(crate) fn count_in(&self, queue: QueueId) -> u32 {
+        let waits = |slot: &&Slot| slot.waiter.as_ref().is_some_and(|waiter| waiter.queues.contains(&queue));
+        self.slots.iter().filter(waits).count() as u32
+    }
+}
+
+impl Delivery {
+    /// GETJOB: takes what there is, or waits.
+    pub(crate) fn get_job(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        request: &GetJob<'_>,
+        out: &mut Effects,
+    ) {
+        let mut visited = std::mem::take(&mut self.visited);
+        visited.clear();
+        visited.extend(request.queues.iter().filter_map(|name| store.queues.find(name)));
+        if visited.len() > 1
+            && request.wait != Wait::No
+            && let Some(queue) = first_awaiting_permit(store, &visited)
+        {
+            self.wait_for_permit(store, client, queue, request, out);
+        } else {
+            let mark = out.rows_mark();
+            self.take_in_turn(store, &visited, request.count, request.lease, out);
+            let rows = out.rows_since(mark);
+            if !store.old_members().is_empty() {
+                self.ask_for_empty_queues(store, request, out);
+            }
+            if rows.is_empty() {
+                self.block(
+                    store,
+                    client,
+                    request.queues.iter(),
+                    request.wait,
+                    (request.with, request.lease),
+                    out,
+                );
+            } else {
+                out.reply(client, Reply::Jobs { rows, with: request.with });
+            }
+        }
+        self.visited = visited;
+    }
+
+    /// The order of a worker's queues is a priority. So it does not take from a later queue before the coordinator has said
+    /// that an earlier one is at its limit.
+    #[cold]
+    fn wait_for_permit(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        queue: QueueId,
+        request: &GetJob<'_>,
+        out: &mut Effects,
+    ) {
+        let next = Next::Fetch {
+            queues: request.queues.iter().map(Into::into).collect(),
+            count: request.count,
+            wait: request.wait,
+        };
+        let (with, lease, deadline) = (request.with, request.lease, store.rt.now + PERMIT_TIMEOUT);
+        let key = self.join_lines(
+            store,
+            Waiter {
+                client,
+                queues: [queue].into(),
+                deadline,
+                with,
+                lease,
+                polls: None,
+                next: Some(Box::new(next)),
+            },
+            out,
+        );
+        self.waiters.for_permits.push((queue, key));
+    }
+
+    /// No permit is to be expected for this queue now: the clients that waited only for that turn to their other queues.
+    pub(super) fn stop_waiting_for_permits(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        let keys: Vec<_> = self.waiters.for_permits.extract_if(.., |(queue, _)| *queue == name).collect();
+        for (_, key) in keys {
+            if self.waiters.is_live(key) {
+                self.continue_waiter(store, key.slot, out);
+            }
+        }
+    }
+
+    /// Other nodes may have jobs for the queues in which this one found none.
+    fn ask_for_empty_queues(&mut self, store: &mut Store, request: &GetJob<'_>, out: &mut Effects) {
+        for name in request.queues.iter() {
+            let found = store.queues.find_queue(name);
+            if found.is_some_and(|(_, queue)| queue.has_next()) {
+                continue;
+            }
+            let id = store.queues.intern(name);
+            store.queues.open(id, store.rt.now);
+            self.need(store, id, Need::Clients, out);
+        }
+    }
+
+    /// Takes one job from each of these queues in turn. Inlined, so that GETJOB pays nothing for patterns.
+    #[inline(always)]
+    pub(super) fn take_in_turn(
+        &mut self,
+        store: &mut Store,
+        queues: &[QueueId],
+        mut wanted: u64,
+        lease: Option<Millis>,
+        out: &mut Effects,
+    ) {
+        loop {
+            let before = wanted;
+            for queue in queues {
+                if wanted > 0 && self.hand_out(store, *queue, wanted, lease, out) {
+                    wanted -= 1;
+                }
+            }
+            if wanted == 0 || wanted == before {
+                return;
+            }
+        }
+    }
+
+    /// Adds the next job of a queue to the rows, if one may go. The client wants so many more.
+    fn hand_out(
+        &mut self,
+        store: &mut Store,
+        name: QueueId,
+        wanted: u64,
+        lease: Option<Millis>,
+        out: &mut Effects,
+    ) -> bool {
+        let is_handed_out = store.deliver(name, lease, out)
+            || (self.frees_a_job(store, name, wanted, out) && store.deliver(name, lease, out));
+        if !is_handed_out {
+            return false;
+        }
+        if !store.nodes.is_alone() {
+            self.job_was_taken(store, name, out);
+        }
+        true
+    }
+
+    /// No job may go: asks for the votes and the permit that the next job lacks. True if a job may go now.
+    #[cold]
+    fn frees_a_job(&mut self, store: &mut Store, name: QueueId, wanted: u64, out: &mut Effects) -> bool {
+        if store.queues.queue(name).is_some_and(Queue::has_groups) {
+            self.call_votes(store, name, wanted, out);
+        }
+        if store.queues.queue(name).is_some_and(Queue::lacks_permit) {
+            self.ask_for_permits(store, name, 1, out);
+            // Unless the client waits, the end of the step withdraws its wish. Else the next permit would go to nobody.
+            store.ready.push(name);
+        }
+        store.queues.queue(name).is_some_and(Queue::has_next)
+    }
+
+    /// Other nodes may have more jobs, or want to know that there are fewer.
+    fn job_was_taken(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        let now = store.rt.now;
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        if let Some(traffic) = &mut queue.traffic {
+            traffic.demand.job_taken(now);
+        }
+        if queue.is_empty() {
+            self.need(store, name, Need::ReachedZero, out);
+        }
+        store.ready.push(name);
+    }
+
+    /// A client has found no job: it waits, if it wants to and may.
+    fn block<'a>(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        queues: impl Iterator<Item = &'a [u8]>,
+        wait: Wait,
+        (with, lease): (With, Option<Millis>),
+        out: &mut Effects,
+    ) {
+        let deadline = match wait {
+            Wait::No => return out.reply(client, Reply::NoJob),
+            Wait::Moment if !store.can_poll() => return out.reply(client, Reply::NoJob),
+            Wait::Moment => store.rt.now + POLL,
+            _ if store.nodes.is_leaving() => return out.reply(client, Reply::Refused(Refusal::Leaving)),
+            Wait::Forever => UnixMillis::NEVER,
+            Wait::For(span) => store.rt.now + span,
+        };
+        let mut names: Vec<QueueId> = Vec::new();
+        for name in queues {
+            let id = store.queues.intern(name);
+            store.queues.open(id, store.rt.now);
+            names.push(id);
+        }
+        // A queue may be named twice, but a client stands in each line once.
+        let polls = (wait == Wait::Moment).then(|| Box::new(names.iter().rev().copied().collect()));
+        names.sort_unstable();
+        names.dedup();
+        self.join_lines(
+            store,
+            Waiter { client, queues: names.into(), deadline, with, lease, polls, next: None },
+            out,
+        );
+    }
+
+    /// A client waits in the lines of queues that it named by a pattern, until it is looked for others.
+    pub(super) fn wait_in_lines(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        mut queues: Vec<QueueId>,
+        until: UnixMillis,
+        pattern: PatternWait,
+        out: &mut Effects,
+    ) {
+        queues.sort_unstable();
+        queues.dedup();
+        let (with, lease, queues) = (pattern.with, pattern.lease, queues.into_boxed_slice());
+        let next = Some(Box::new(Next::Pattern(pattern)));
+        self.join_lines(
+            store,
+            Waiter { client, queues, deadline: until, with, lease, polls: None, next },
+            out,
+        );
+    }
+
+    fn join_lines(&mut self, store: &mut Store, waiter: Waiter, out: &mut Effects) -> WaiterKey {
+        let (queues, deadline, is_poll) = (waiter.queues.clone(), waiter.deadline, waiter.polls.is_some());
+        store.memory.waiters += waiter_bytes(&queues);
+        let client = waiter.client;
+        let key = self.waiters.insert(waiter);
+        store.rt.blocked.insert_until(client, WaitsFor::Job(key.slot), deadline);
+        store.rt.work_by(deadline);
+        for id in queues {
+            store.queues.open(id, store.rt.now).line.join(key, is_poll);
+            if !store.nodes.is_alone() && !is_poll {
+                self.keep_asking(store, id, out);
+                store.ready.push(id);
+            }
+        }
+        if is_poll {
+            self.poll_next(store, key, out);
+        }
+        key
+    }
+
+    /// No node has a job for a client that wanted an answer at once, if it still waits for that.
+    pub(super) fn answer_poll(&mut self, store: &mut Store, key: WaiterKey, out: &mut Effects) {
+        if self.waiters.is_live(key) {
+            let waiter = self.unblock(store, key.slot);
+            out.reply(waiter.client, Reply::NoJob);
+        }
+    }
+
+    /// The client waits no longer: takes it out of all lines.
+    fn unblock(&mut self, store: &mut Store, slot: u32) -> Waiter {
+        let waiter = self.waiters.remove(slot);
+        store.rt.blocked.remove(waiter.client);
+        if waiter.next.is_some() {
+            self.waiters.for_permits.retain(|(_, key)| key.slot != slot);
+        }
+        store.memory.waiters -= waiter_bytes(&waiter.queues);
+        for name in &waiter.queues {
+            let queue = store.queues.queue_mut(*name).expect("a queue with waiting clients stays");
+            queue.line.leave(waiter.polls.is_some(), |key| self.waiters.is_live(key));
+            store.queues.watch_idle(*name, store.rt.now);
+            if !store.nodes.is_alone() {
+                store.ready.push(*name);
+            }
+        }
+        waiter
+    }
+
+    /// The deadline of the worker in this slot has passed.
+    pub(crate) fn time_out_waiter(&mut self, store: &mut Store, slot: u32, out: &mut Effects) {
+        let waiter =
+            self.waiters.slots[slot as usize].waiter.as_ref().expect("a blocked client has its slot");
+        if let Some(Next::Fetch { .. }) = waiter.next.as_deref()
+            && let Some(limiter) = store.queues.queue_mut(waiter.queues[0]).and_then(Queue::limiter_mut)
+        {
+            limiter.note_silence(store.rt.now);
+        }
+        self.continue_waiter(store, slot, out);
+    }
+
+    fn continue_waiter(&mut self, store: &mut Store, slot: u32, out: &mut Effects) {
+        let Waiter { client, with, lease, next, .. } = self.unblock(store, slot);
+        match next.map(|next| *next) {
+            None => out.reply(client, Reply::NoJob),
+            Some(Next::Pattern(pattern)) => self.look_by_pattern(store, client, pattern, 1, out),
+            Some(Next::Fetch { queues, count, wait }) => {
+                let known: Vec<QueueId> = queues.iter().filter_map(|name| store.queues.find(name)).collect();
+                let mark = out.rows_mark();
+                self.take_in_turn(store, &known, count, lease, out);
+                match out.rows_since(mark) {
+                    rows if rows.is_empty() => {
+                        self.block(store, client, queues.iter().map(|name| &**name), wait, (with, lease), out)
+                    }
+                    rows => out.reply(client, Reply::Jobs { rows, with }),
+                }
+            }
+        }
+    }
+
+    /// The worker in this slot has disconnected.
+    pub(crate) fn drop_waiter(&mut self, store: &mut Store, slot: u32) {
+        self.unblock(store, slot);
+    }
+
+    /// Sends everybody who waits for a job to another node.
+    pub(super) fn send_waiters_away(&mut self, store: &mut Store, out: &mut Effects) {
+        for slot in 0..self.waiters.slots.len() as u32 {
+            if self.waiters.slots[slot as usize].waiter.is_some() {
+                let waiter = self.unblock(store, slot);
+                out.reply(waiter.client, Reply::Refused(Refusal::Leaving));
+            }
+        }
+    }
+
+    pub(crate) fn serve_line(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        while let Some(queue) = store.queues.queue(name).filter(|queue| !queue.line.is_empty()) {
+            if queue.has_groups() {
+                self.call_votes(store, name, 0, out);
+            }
+            let Some(queue) = store.queues.queue_mut(name).filter(|queue| queue.has_next()) else { return };
+            let Some(key) = queue.line.pop_place() else { return };
+            if !self.waiters.is_live(key) {
+                continue;
+            }
+            let waiter = self.unblock(store, key.slot);
+            let mark = out.rows_mark();
+            self.hand_out(store, name, 1, waiter.lease, out);
+            let rows = out.rows_since(mark);
+            out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
+        }
+    }
+}
+
+/// The first of these queues that has a job, if only the permit of another node is missing for that job.
+#[inline(never)]
+fn first_awaiting_permit(store: &Store, queues: &[QueueId]) -> Option<QueueId> {
+    let mut queues = queues.iter().filter_map(|name| Some((*name, store.queues.queue(*name)?)));
+    let (name, queue) = queues.find(|(_, queue)| queue.has_next() || queue.lacks_permit())?;
+    let is_remote = || store.coordinator(name).is_some_and(|node| node != store.nodes.me());
+    let answers = queue.limiter().is_some_and(|limiter| limiter.expects_answers(store.rt.now));
+    (queue.lacks_permit() && answers && is_remote()).then_some(name)
+}
+
+fn waiter_bytes(queues: &[QueueId]) -> usize {
+    const FIXED: usize =
+        size_of::<Slot>() + size_of::<(UnixMillis, u32)>() + size_of::<(ClientId, u32)>() + 32;
+    FIXED + queues.len() * (size_of::<QueueId>() + size_of::<WaiterKey>())
+}

@@ -1,0 +1,151 @@
+//! What a node answers when it is asked whether the turn of a grouped job has come.
+//!
+//! The node names the jobs that come first, and tells the asking node when one of them has ended. Of a strict group it also
+//! remembers the last job that it has agreed to. So a node that missed an acknowledgement cannot deliver an old job behind a later
+//! one. That memory is an outcome (`outcomes.rs`), and survives a restart like other outcomes.
+
+use std::collections::BTreeMap;
+
+use super::votes;
+use crate::bus::{Ballot, GroupWord, Motion, Verdict};
+use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::delivery::Delivery;
+use crate::engine::replication::{arbitration, quorum};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job_table::groups::{GroupId, Member};
+use crate::engine::store::phase::Phase;
+use crate::engine::store::queue::groups::Stage;
+use crate::engine::store::sequence::{LastTurn, group_record_id};
+use crate::types::extras::{PLACE, TOKEN};
+use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet};
+
+/// A node that was told of jobs which come before its own.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Asker {
+    node: NodeId,
+    token: u64,
+    position: Member,
+    /// How many jobs the node was told of.
+    ahead: usize,
+}
+
+/// The nodes that wait for the end of jobs that this node holds, each once for a group.
+pub(crate) type Refused = BTreeMap<GroupId, Vec<Asker>>;
+
+impl Delivery {
+    /// This node's answer to a node, which may be this one.
+    pub(super) fn vote_on(
+        &mut self,
+        store: &mut Store,
+        asker: NodeIndex,
+        motion: &Motion,
+        out: &mut Effects,
+    ) -> Ballot {
+        store.group_clock.hear(motion.token);
+        let mut ahead = Vec::new();
+        let verdict = if is_taken(store, asker, motion.job, out) {
+            Verdict::Taken
+        } else {
+            ahead = self.jobs_ahead(store, asker, motion);
+            if ahead.len() < usize::from(motion.in_flight) { agree(store, motion) } else { Verdict::Open }
+        };
+        Ballot { token: motion.token, clock: store.group_clock.get(), verdict, ahead }
+    }
+
+    /// The jobs that come first, as many as matter. Notes that the asking node waits for their end.
+    fn jobs_ahead(&mut self, store: &mut Store, asker: NodeIndex, motion: &Motion) -> Vec<JobId> {
+        let Some(name) = store.queues.find(&motion.queue) else { return Vec::new() };
+        let group = store.jobs.groups().group(name, &motion.group);
+        let position = group.position(motion.place, &motion.job);
+        if asker != NodeIndex::MYSELF
+            && let Some(head) = store.queues.queue(name).and_then(|queue| queue.head_of(group))
+            && head.member >= position
+            && matches!(head.stage, Stage::Asked(_) | Stage::Granted(..))
+            && (store.jobs[head.member.job].id != motion.job
+                || store.last_token_of(head.member.job) < motion.token)
+        {
+            // The other node's job may be younger than the answers that this node has collected for its own.
+            votes::set_stage(store, head.member.job, Stage::Ready);
+        }
+        let ahead = ahead_of(store, position).take(usize::from(motion.in_flight));
+        let ahead: Vec<JobId> = ahead.map(|job| store.jobs[job].id).collect();
+        if !ahead.is_empty() {
+            let node = store.nodes.id(asker);
+            let askers = self.grouping.refused.entry(group).or_default();
+            askers.retain(|asker| asker.node != node);
+            askers.push(Asker { node, token: motion.token, position, ahead: ahead.len() });
+        }
+        ahead
+    }
+
+    /// A group has changed: the nodes whose jobs have fewer jobs ahead than they were told shall ask again.
+    pub(super) fn tell_the_refused(&mut self, store: &mut Store, group: GroupId, out: &mut Effects) {
+        let Some(askers) = self.grouping.refused.remove(&group) else { return };
+        let (waiting, freed): (Vec<Asker>, _) = askers
+            .into_iter()
+            .partition(|asker| ahead_of(store, asker.position).nth(asker.ahead - 1).is_some());
+        if !waiting.is_empty() {
+            self.grouping.refused.insert(group, waiting);
+        }
+        for Asker { node, token, .. } in freed {
+            if node == store.nodes.me() {
+                self.drop_vote(store, token);
+            } else if let Some(node) = store.nodes.find_member(&node) {
+                quorum::say_of_groups(store, NodeSet::only(node), &GroupWord::AskAgain { token }, out);
+            }
+        }
+    }
+}
+
+/// Whether the job is over, or a worker of this node has it. Tells the asking node which of the two.
+fn is_taken(store: &mut Store, asker: NodeIndex, id: JobId, out: &mut Effects) -> bool {
+    let is_taken = match store.jobs.find(&id).map(|index| &store.jobs[index]) {
+        Some(job) => job.phase == Phase::Ended || job.is_leased(store.rt.now),
+        None => store.recently_removed.contains(&id, store.rt.now),
+    };
+    if is_taken {
+        arbitration::will_queue(store, asker, id, out);
+    }
+    is_taken
+}
+
+/// The unfinished jobs before a position, and the later jobs that workers of this node have already.
+fn ahead_of(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {
+    let groups = store.jobs.groups();
+    groups
+        .before(position)
+        .chain(groups.begun_from(position).filter(|job| store.jobs[*job].is_leased(store.rt.now)))
+}
+
+/// Whether this node has let a later job of the same group go before this job.
+pub(super) fn is_overtaken_here(store: &Store, index: JobIndex) -> bool {
+    store
+        .jobs
+        .member(index)
+        .is_some_and(|member| store.jobs.groups().begun_from(member).any(|job| job != index))
+}
+
+/// Takes the token as the job's latest one, unless this node knows a higher token.
+fn agree(store: &mut Store, motion: &Motion) -> Verdict {
+    let index = store.jobs.find(&motion.job);
+    let outcome = (motion.remember > Millis(0)).then(|| group_record_id(&motion.queue, &motion.group));
+    let last = outcome.map_or(LastTurn::default(), |outcome| store.last_turn(&outcome));
+    let of_job = index.and_then(|index| store.jobs.extras(&store.jobs[index]).number(TOKEN));
+    let highest = last.token.max(of_job.unwrap_or(0));
+    if motion.token <= highest {
+        store.group_clock.hear(highest);
+        return Verdict::LowToken;
+    }
+    if let Some(index) = index {
+        store.jobs.set_extra(index, TOKEN, &motion.token.to_le_bytes());
+    }
+    let Some(outcome) = outcome else { return Verdict::Open };
+    let mut extras = Extras::NONE;
+    extras.set(PLACE, &last.place.max(motion.place).to_le_bytes());
+    extras.set(TOKEN, &motion.token.to_le_bytes());
+    store.put_outcome(outcome, last.until.max(store.rt.now + motion.remember), extras);
+    store.hold_replies(Hold::Policy);
+    // With several jobs in flight, a job that failed comes again behind later ones.
+    if motion.place < last.place && motion.in_flight == 1 { Verdict::Overtaken } else { Verdict::Open }
+}

@@ -1,0 +1,260 @@
+//! A worker wants a job of a group: this node asks all nodes whether the job's turn has come, and counts their answers.
+//!
+//! Each vote has a number, which becomes the token of the delivery. A vote counts only while the head of its group names that
+//! number. So nobody has to cancel a vote when its job ends or moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::Rng as _;
+
+use super::voter;
+use crate::bus::{Ballot, GroupWord, Motion, Verdict};
+use crate::engine::api::effect::Effects;
+use crate::engine::api::policy::values::GroupOrder;
+use crate::engine::delivery::Delivery;
+use crate::engine::replication::quorum::{self, QUORUM_TIMEOUT};
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::queue::groups::{Head, Stage};
+use crate::types::extras::{GROUP, TOKEN};
+use crate::types::{ExpBackoff, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How long after the question the answers count. In a strict queue the job goes to a worker within this time, or not at all.
+const VALID: Millis = Millis(2000);
+
+/// How often a strict vote is repeated for a job that no worker fetches. The worker that wanted the job may have taken another
+/// one meanwhile, and must find the job granted at its return.
+const RENEWALS: u8 = 30;
+
+/// The longest pause before a refused job is tried again. The node that refused usually says earlier when to ask again.
+const LONGEST_PAUSE: Millis = Millis(16_000);
+
+/// How long the nodes remember a strict vote that all members have heard.
+const SHORT_MEMORY: Millis = Millis(60_000);
+
+/// Most votes that one call begins or looks at.
+const AT_ONCE: usize = 1000;
+
+#[derive(Debug)]
+struct Vote {
+    job: JobId,
+    asked_at: UnixMillis,
+    attempt: Attempt,
+    due: UnixMillis,
+    answered: NodeSet,
+    /// The jobs that come first, at any node that has answered.
+    ahead: BTreeSet<JobId>,
+    /// Whether all members must answer, since a later job of the group has had its turn already.
+    is_overtaken: bool,
+}
+
+/// What a vote takes over from the vote before it.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    since: UnixMillis,
+    /// Whether the voters were told that members may be missing.
+    is_partial: bool,
+    renewals: u8,
+}
+
+/// The votes that this node has called, by their tokens.
+#[derive(Debug, Default)]
+pub(crate) struct Votes {
+    by_token: BTreeMap<u64, Vote>,
+    due: BTreeSet<(UnixMillis, u64)>,
+}
+
+impl Votes {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    fn remove(&mut self, token: u64) -> Option<Vote> {
+        let vote = self.by_token.remove(&token)?;
+        self.due.remove(&(vote.due, token));
+        Some(vote)
+    }
+}
+
+impl Delivery {
+    /// Calls votes on the next grouped jobs of a queue: one for each client that waits, and `others` more.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn call_votes(&mut self, store: &mut Store, name: QueueId, others: u64, out: &mut Effects) {
+        // Timers stand still after a pause of the process, so they have not ended the grants whose time is over.
+        while let Some(job) = store.queues.queue(name).and_then(|queue| queue.lapsed_grant(store.rt.now)) {
+            set_stage(store, job, Stage::Ready);
+        }
+        let others = others.min(AT_ONCE as u64) as usize;
+        while let Some(job) = store.queues.queue(name).and_then(|queue| queue.next_to_vote_on(others)) {
+            self.begin_vote(store, job, fresh_attempt(store, 0), out);
+        }
+    }
+
+    fn begin_vote(&mut self, store: &mut Store, index: JobIndex, attempt: Attempt, out: &mut Effects) {
+        store.group_clock.hear(store.last_token_of(index));
+        let token = store.next_group_number();
+        let job = &store.jobs[index];
+        let policy = store.policy(job.queue);
+        let is_strict = policy.group_order == GroupOrder::Strict;
+        if policy.group_in_flight == 0
+            || (store.nodes.is_alone() && !is_strict && !voter::is_overtaken_here(store, index))
+        {
+            store.jobs.set_extra(index, TOKEN, &token.to_le_bytes());
+            return set_stage(store, index, Stage::Granted(token, UnixMillis::NEVER));
+        }
+        let motion = Motion {
+            queue: store.queues.name(job.queue).into(),
+            group: store.jobs.extras(job).get(GROUP).unwrap_or_default().into(),
+            job: job.id,
+            place: store.jobs.member(index).expect("only members of groups are heads").place,
+            token,
+            in_flight: policy.group_in_flight,
+            remember: match (is_strict, attempt.is_partial) {
+                (false, _) => Millis(0),
+                (true, false) => SHORT_MEMORY,
+                // A missing member may come back with an earlier job for as long as jobs live.
+                (true, true) => job.expires_at.since(store.rt.now).max(policy.ttl.millis()),
+            },
+        };
+        let vote = Vote {
+            job: job.id,
+            asked_at: store.rt.now,
+            attempt,
+            due: store.rt.now,
+            answered: NodeSet::EMPTY,
+            ahead: BTreeSet::new(),
+            is_overtaken: false,
+        };
+        self.keep_vote(store, token, vote, store.rt.now + QUORUM_TIMEOUT);
+        set_stage(store, index, Stage::Asked(token));
+        let own = self.vote_on(store, NodeIndex::MYSELF, &motion, out);
+        self.count_ballot(store, NodeIndex::MYSELF, own, out);
+        if head_with(store, index).is_some_and(|head| !matches!(head.stage, Stage::Refused(_))) {
+            quorum::say_of_groups(store, quorum::voters(store), &GroupWord::AskTurn(motion), out);
+        }
+    }
+
+    /// A node, which may be this one, has answered.
+    pub(super) fn count_ballot(
+        &mut self,
+        store: &mut Store,
+        voter: NodeIndex,
+        ballot: Ballot,
+        out: &mut Effects,
+    ) {
+        let Ballot { token, clock, verdict, ahead } = ballot;
+        store.group_clock.hear(clock);
+        let Some((mut vote, head)) = self.take_vote(store, token) else { return };
+        if head.stage != Stage::Asked(token) {
+            let due = vote.due;
+            return self.keep_vote(store, token, vote, due);
+        }
+        vote.answered.insert(voter);
+        vote.ahead.extend(ahead);
+        vote.is_overtaken |= verdict == Verdict::Overtaken;
+        let most = usize::from(store.policy(head.member.group.queue).group_in_flight);
+        let doubled = |first: u64| ExpBackoff::new(Millis(first), LONGEST_PAUSE).delay(head.refusals);
+        let pause = match verdict {
+            // Two nodes may want the same job: chance lets one of them go first.
+            Verdict::LowToken => Millis(1 + store.rt.rng.next_u64() % doubled(10).0),
+            _ if verdict == Verdict::Taken || vote.ahead.len() >= most => doubled(1000),
+            _ => return self.decide(store, token, vote, head, out),
+        };
+        set_stage(store, head.member.job, Stage::Refused(token));
+        self.keep_vote(store, token, vote, store.rt.now + pause);
+    }
+
+    /// No node has objected so far: grants the job if enough nodes have answered.
+    fn decide(&mut self, store: &mut Store, token: u64, vote: Vote, head: Head, out: &mut Effects) {
+        let (job, order) = (head.member.job, store.policy(head.member.group.queue).group_order);
+        let (until, is_whole) = (vote.asked_at + VALID, vote.answered.contains_all(store.nodes.members()));
+        if until <= store.rt.now {
+            return set_stage(store, job, Stage::Ready);
+        }
+        if !quorum::is_quorum(store, vote.answered, vote.attempt.since, order) {
+            let due = if vote.due > store.rt.now { vote.due } else { until };
+            return self.keep_vote(store, token, vote, due);
+        }
+        if order == GroupOrder::Soft {
+            set_stage(store, job, Stage::Granted(token, UnixMillis::NEVER));
+        } else if !is_whole && vote.is_overtaken {
+            // Only a missing member can tell whether the job is done, or has just come late.
+            set_stage(store, job, Stage::Refused(token));
+            self.keep_vote(store, token, vote, until);
+        } else if !is_whole && !vote.attempt.is_partial {
+            self.begin_vote(store, job, Attempt { is_partial: true, ..vote.attempt }, out);
+        } else {
+            set_stage(store, job, Stage::Granted(token, until));
+            self.keep_vote(store, token, vote, until);
+        }
+    }
+
+    pub(crate) fn look_at_due_votes(&mut self, store: &mut Store, out: &mut Effects) {
+        for _ in 0..AT_ONCE {
+            let Some(&(_, token)) = self.grouping.votes.due.first().filter(|(at, _)| *at <= store.rt.now)
+            else {
+                return;
+            };
+            let Some((vote, head)) = self.take_vote(store, token) else { continue };
+            match head.stage {
+                Stage::Asked(_) => self.decide(store, token, vote, head, out),
+                Stage::Granted(..) if vote.attempt.renewals < RENEWALS => {
+                    self.begin_vote(
+                        store,
+                        head.member.job,
+                        fresh_attempt(store, vote.attempt.renewals + 1),
+                        out,
+                    );
+                }
+                _ => set_stage(store, head.member.job, Stage::Ready),
+            }
+        }
+    }
+
+    /// The answers of a vote are out of date: the next worker calls another vote.
+    pub(super) fn drop_vote(&mut self, store: &mut Store, token: u64) {
+        if let Some((_, head)) = self.take_vote(store, token) {
+            set_stage(store, head.member.job, Stage::Ready);
+        }
+    }
+
+    /// Removes a vote, and returns it if it still counts.
+    fn take_vote(&mut self, store: &mut Store, token: u64) -> Option<(Vote, Head)> {
+        let vote = self.grouping.votes.remove(token)?;
+        let head = head_with(store, store.jobs.find(&vote.job)?)?;
+        let counts = matches!(head.stage, Stage::Asked(its) | Stage::Refused(its) | Stage::Granted(its, _) if its == token);
+        counts.then_some((vote, head))
+    }
+
+    fn keep_vote(&mut self, store: &mut Store, token: u64, vote: Vote, due: UnixMillis) {
+        self.grouping.votes.due.insert((due, token));
+        self.grouping.votes.by_token.insert(token, Vote { due, ..vote });
+        store.rt.work_by(due);
+    }
+}
+
+fn fresh_attempt(store: &Store, renewals: u8) -> Attempt {
+    Attempt {
+        since: store.rt.now,
+        is_partial: !quorum::voters(store).contains_all(store.nodes.members()),
+        renewals,
+    }
+}
+
+/// The head of the job's group, if that is the job.
+fn head_with(store: &Store, job: JobIndex) -> Option<Head> {
+    let group = store.jobs.member(job)?.group;
+    store.queues.queue(group.queue)?.head_of(group).filter(|head| head.member.job == job)
+}
+
+/// Takes a job that is the head of its group to another stage.
+pub(crate) fn set_stage(store: &mut Store, job: JobIndex, stage: Stage) {
+    let head = head_with(store, job).expect("callers have found the job as a head");
+    let name = head.member.group.queue;
+    if let Stage::Granted(..) = stage {
+        store.jobs.groups_mut().begin(head.member);
+    }
+    store.queues.open(name, store.rt.now).set_stage(head, stage, &store.jobs);
+    store.signal(name);
+}

@@ -1,0 +1,31 @@
+//! Delivery: queued jobs reach workers, at this node or another, in their order and within their limits.
+
+pub(crate) mod getjob;
+pub(crate) mod groups;
+pub(crate) mod lifecycle;
+pub(crate) mod limits;
+pub(crate) mod patterns;
+pub(crate) mod routing;
+
+use std::collections::BTreeSet;
+
+use crate::engine::runtime::handles::QueueId;
+use crate::types::UnixMillis;
+use getjob::Waiters;
+use groups::Grouping;
+use patterns::Patterns;
+use routing::matching::Routing;
+
+/// The workers that wait, and what has been asked of other nodes for them.
+#[derive(Default)]
+pub(crate) struct Delivery {
+    waiters: Waiters,
+    /// Queues of other nodes that clients want by a pattern.
+    patterns: Patterns,
+    routing: Routing,
+    /// Queues, by the time at which their traffic between nodes is looked at again.
+    asking: BTreeSet<(UnixMillis, QueueId)>,
+    grouping: Grouping,
+    /// Queues of the GETJOB at hand; kept for its capacity.
+    visited: Vec<QueueId>,
+}

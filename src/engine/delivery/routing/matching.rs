@@ -1,0 +1,382 @@
+//! Jobs find their workers: each queue has a coordinator, where nodes with jobs and no workers find those with workers
+//! and no jobs. The job then goes directly (docs/internals/protocol/jobs.md).
+//!
+//! The coordinator is the first node in an order that all nodes compute alike, of those that can be reached: nobody is
+//! elected, and while the network is cut each side has its own. What it knows is told again when another node takes its
+//! place, and now and then in any case. Nodes of Disque 1.0-rc1 do not take part; they are asked as they ask (`transfer.rs`).
+
+use crate::bus::{Matching, Message};
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::delivery::Delivery;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::queue::Queue;
+use crate::engine::store::queue::demand::{Owed, Say, Stand};
+use crate::engine::store::queue::limiter::Limiter;
+use crate::engine::store::queue::line::WaiterKey;
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet};
+
+/// How many queues are looked at in one call after the reachable nodes have changed.
+const QUEUE_SLOTS: usize = 256;
+
+/// How long a client may wait that asked for an answer at once, if none comes from other nodes.
+pub(crate) const POLL: Millis = Millis(250);
+
+/// What routing remembers between two steps, beside the traffic of each queue.
+#[derive(Debug, Default)]
+pub(crate) struct Routing {
+    /// How long jobs take to come from other nodes, of late.
+    fetch_time: Millis,
+    /// What this node says to itself.
+    own: Vec<(QueueId, Matching)>,
+    /// Jobs that came from other nodes and went there, and messages that were sent for it.
+    pub(crate) totals: Transfers,
+    /// The slot at which the search goes on for queues whose coordinator has changed.
+    moved: Option<usize>,
+    /// The members that are back, and the slot from which on queues have yet to tell them of waiting workers.
+    returned: Option<(NodeSet, usize)>,
+}
+
+/// Totals since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Transfers {
+    pub(crate) came: u64,
+    pub(crate) went: u64,
+    pub(crate) messages: u64,
+}
+
+impl Routing {
+    /// There are no queues any more.
+    pub(crate) fn forget_queues(&mut self) {
+        self.own.clear();
+        self.moved = None;
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        self.moved.is_some() || self.returned.is_some()
+    }
+
+    /// A job that was asked for came after this time.
+    pub(super) fn note_fetch(&mut self, took: Millis) {
+        self.fetch_time = Millis((3 * self.fetch_time.0 + took.0) / 4);
+    }
+
+    /// Whether this node has said something to itself.
+    pub(crate) fn has_own_words(&self) -> bool {
+        !self.own.is_empty()
+    }
+
+    /// Other nodes can coordinate than before: all queues are looked at, unless this node is alone.
+    pub(crate) fn review_coordinators(&mut self, has_peers: bool) {
+        self.moved = has_peers.then_some(0);
+    }
+
+    /// These members are back, and do not know who waits here.
+    pub(crate) fn greet(&mut self, nodes: NodeSet) {
+        self.returned = Some((self.returned.map_or(nodes, |(earlier, _)| earlier.union(nodes)), 0));
+    }
+
+    pub(crate) fn forget_node(&mut self, node: NodeIndex) {
+        self.returned.iter_mut().for_each(|(nodes, _)| nodes.remove(node));
+    }
+}
+
+impl Delivery {
+    /// Looks whether a queue has jobs for others, or needs some, and says so.
+    pub(crate) fn balance(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        if store.nodes.is_alone() || store.nodes.is_leaving() {
+            return;
+        }
+        let now = store.rt.now;
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_askers()) {
+            self.tell_askers(store, name, out);
+        }
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let waiting = queue.line.waiting_for_long().saturating_sub(queue.open_votes());
+        let mut stand = Stand { jobs: queue.may_go() as u32, waiting };
+        if queue.policy.pause.output {
+            stand = Stand { jobs: 0, waiting: 0 };
+        }
+        let demand = &mut queue.traffic_mut(now).demand;
+        demand.fetch_time = self.routing.fetch_time;
+        if let Some(Owed { from, node, jobs, is_poll }) = demand.next_owed(stand) {
+            // It comes back here, for the next one or the rest.
+            return self.called_for_jobs(store, from, name, node, jobs, is_poll, out);
+        }
+        let rank = if demand.is_repeat_due(now) { demand.repeat() } else { 0 };
+        let look = loop {
+            let demand =
+                &mut store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
+            let (say, look) = demand.look(stand, now);
+            let Some(say) = say else { break look };
+            self.tell_coordinator(store, name, say, rank, out);
+        };
+        if let Some(at) = look {
+            self.look_by(store, name, at);
+        }
+    }
+
+    /// Says something to the coordinator of a queue; if it was said before in vain, to one of the next nodes as well.
+    fn tell_coordinator(
+        &mut self,
+        store: &mut Store,
+        name: QueueId,
+        say: Say,
+        rank: usize,
+        out: &mut Effects,
+    ) {
+        let word = match say {
+            Say::Seek { jobs, in_all } => Matching::Seek { jobs, in_all },
+            Say::Withdraw(jobs) => Matching::Withdraw { jobs },
+            Say::Offer(jobs) => Matching::Offer { jobs },
+        };
+        let home = store.coordinator(name);
+        for place in home.into_iter().chain(store.further_place(name, rank)) {
+            self.say_about(store, place, name, word, out);
+        }
+        let now = store.rt.now;
+        if let Some(queue) = store.queues.queue_mut(name) {
+            queue.traffic_mut(now).demand.told = home;
+        }
+    }
+
+    /// Says something about a queue to a node, which may be this one. False if it cannot be reached.
+    pub(crate) fn say_about(
+        &mut self,
+        store: &mut Store,
+        to: NodeId,
+        name: QueueId,
+        word: Matching,
+        out: &mut Effects,
+    ) -> bool {
+        if to == store.nodes.me() {
+            self.routing.own.push((name, word));
+            return true;
+        }
+        let Some(node) = store.nodes.find_member(&to) else { return false };
+        let queue = store.queues.name(name).to_vec().into();
+        self.routing.totals.messages += 1;
+        store.nodes.send(node, Outgoing::Other(Box::new(Message::Match { queue, word })), out)
+    }
+
+    /// MATCH: another node says something about a queue.
+    pub(crate) fn match_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        queue: &[u8],
+        word: Matching,
+        out: &mut Effects,
+    ) {
+        let name = store.queues.intern(queue);
+        store.queues.open(name, store.rt.now);
+        self.hear(store, store.nodes.id(sender), name, word, out);
+    }
+
+    /// Takes in what this node has said to itself. False if that was nothing.
+    pub(crate) fn hear_myself(&mut self, store: &mut Store, out: &mut Effects) -> bool {
+        if self.routing.own.is_empty() {
+            return false;
+        }
+        let me = store.nodes.me();
+        for (name, word) in std::mem::take(&mut self.routing.own) {
+            self.hear(store, me, name, word, out);
+        }
+        true
+    }
+
+    fn hear(&mut self, store: &mut Store, from: NodeId, name: QueueId, word: Matching, out: &mut Effects) {
+        let now = store.rt.now;
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        queue.last_access = now;
+        if let Matching::AskPermits { .. } | Matching::Permits { .. } = word {
+            return self.hear_of_permits(store, from, name, word, out);
+        }
+        let directory = &mut queue.traffic_mut(now).demand.directory;
+        match word {
+            Matching::Seek { jobs, in_all } => directory.seek(from, jobs, in_all, now),
+            Matching::Withdraw { jobs } => directory.withdraw(from, jobs, now),
+            Matching::Offer { jobs } => directory.offer(from, jobs, now),
+            Matching::Poll => return self.call_for_poll(store, from, name, out),
+            Matching::Call { node, jobs, is_poll } => {
+                return self.called_for_jobs(store, from, name, node, jobs, is_poll, out);
+            }
+            Matching::Missing { node, jobs, is_poll } => {
+                directory.offer(from, 0, now);
+                if is_poll {
+                    return self.call_for_poll(store, node, name, out);
+                }
+                directory.seek(node, jobs, false, now);
+            }
+            // The router has told the subscriptions.
+            Matching::InUse => return,
+            Matching::Nothing => return self.nothing_for_poll(store, name, out),
+            Matching::AskPermits { .. } | Matching::Permits { .. } => unreachable!("they were heard above"),
+        }
+        self.bring_together(store, name, out);
+    }
+
+    /// Calls for the jobs that workers elsewhere wait for.
+    pub(crate) fn bring_together(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        let now = store.rt.now;
+        while let Some(queue) = store.queues.queue_mut(name)
+            && let Some(pair) = queue.traffic_mut(now).demand.directory.next_pair(now)
+        {
+            let call = Matching::Call { node: pair.seeker, jobs: pair.jobs, is_poll: false };
+            if !self.say_about(store, pair.holder, name, call, out) {
+                let queue = store.queues.queue_mut(name).expect("it was there a moment ago");
+                let directory = &mut queue.traffic_mut(now).demand.directory;
+                // It says again what it has when it can be reached.
+                directory.offer(pair.holder, 0, now);
+                directory.seek(pair.seeker, pair.jobs, false, now);
+            }
+        }
+    }
+
+    /// A client at a node wants a job now or none.
+    fn call_for_poll(&mut self, store: &mut Store, node: NodeId, name: QueueId, out: &mut Effects) {
+        let now = store.rt.now;
+        while let Some(queue) = store.queues.queue_mut(name)
+            && let Some(holder) = queue.traffic_mut(now).demand.directory.take_for_poll(node, now)
+        {
+            if self.say_about(store, holder, name, Matching::Call { node, jobs: 1, is_poll: true }, out) {
+                return;
+            }
+            let queue = store.queues.queue_mut(name).expect("it was there a moment ago");
+            queue.traffic_mut(now).demand.directory.offer(holder, 0, now);
+        }
+        self.say_about(store, node, name, Matching::Nothing, out);
+    }
+
+    /// The coordinator calls for jobs that this node has offered.
+    fn called_for_jobs(
+        &mut self,
+        store: &mut Store,
+        from: NodeId,
+        name: QueueId,
+        node: NodeId,
+        jobs: u32,
+        is_poll: bool,
+        out: &mut Effects,
+    ) {
+        let now = store.rt.now;
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let len = queue.may_go() as u32;
+        if len == 0 && queue.traffic_mut(now).demand.owe(Owed { from, node, jobs, is_poll }) {
+            return;
+        }
+        // One that is just back may not have said yet that it understands all that comes with a job.
+        let able = store.coordinators.peers();
+        let receiver = store.nodes.find_member(&node).filter(|node| able.contains(*node));
+        let mut going = 0;
+        if let Some(receiver) = receiver {
+            let queue = store.queues.queue_mut(name).expect("it was found above");
+            going = queue.traffic_mut(now).demand.called(jobs, len, is_poll, now);
+            if going > 0 {
+                self.give_away(store, name, receiver, going as usize, out);
+            }
+        }
+        if going < jobs && node != store.nodes.me() {
+            self.say_about(store, from, name, Matching::Missing { node, jobs: jobs - going, is_poll }, out);
+        }
+        store.ready.push(name);
+    }
+
+    /// Asks for a job on behalf of a client that wants an answer at once: the queues one after the other, as in the
+    /// request, so that no job travels in vain.
+    pub(crate) fn poll_next(&mut self, store: &mut Store, key: WaiterKey, out: &mut Effects) {
+        while let Some(name) = self.waiters.next_poll(key) {
+            let now = store.rt.now;
+            let Some(place) = store.coordinator(name) else { continue };
+            let queue = store.queues.queue_mut(name).expect("a queue with waiting clients stays");
+            if queue.open_votes() > 0 {
+                // A job of this node may be the client's in a moment.
+                return;
+            }
+            let polls = &mut queue.traffic_mut(now).demand.polls;
+            while polls.front().is_some_and(|key| !self.waiters.is_live(*key)) {
+                polls.pop_front();
+            }
+            polls.push_back(key);
+            if self.say_about(store, place, name, Matching::Poll, out) {
+                return;
+            }
+        }
+        self.answer_poll(store, key, out);
+    }
+
+    /// Nobody has a job for the client that asked first.
+    fn nothing_for_poll(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        let now = store.rt.now;
+        while let Some(queue) = store.queues.queue_mut(name)
+            && let Some(key) = queue.traffic_mut(now).demand.polls.pop_front()
+        {
+            if self.waiters.is_live(key) {
+                return self.poll_next(store, key, out);
+            }
+        }
+    }
+
+    /// These members may have taken this node for a stranger, and ignored its words. If one of them is the coordinator of the
+    /// queue in a slot, the queue does not wait for its next repetition.
+    pub(super) fn remind_coordinator(
+        &mut self,
+        store: &mut Store,
+        slot: usize,
+        nodes: NodeSet,
+        out: &mut Effects,
+    ) {
+        let Some((name, _)) = store.queues.slot(slot) else { return };
+        let Some(traffic) = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) else {
+            return;
+        };
+        let told = traffic.demand.told.and_then(|id| store.nodes.find_member(&id));
+        if told.is_some_and(|node| nodes.contains(node)) && traffic.demand.repeats_late(store.rt.now) {
+            traffic.demand.begin_anew();
+            self.balance(store, name, out);
+        }
+    }
+
+    /// Tells the new coordinators of queues what the old ones knew.
+    pub(crate) fn move_coordinators(&mut self, store: &mut Store, out: &mut Effects) {
+        let Some(from) = self.routing.moved else { return };
+        let end = (from + QUEUE_SLOTS).min(store.queues.slots());
+        for slot in from..end {
+            let Some((name, queue)) = store.queues.slot(slot) else { continue };
+            if queue.limiter().is_some() {
+                store
+                    .queues
+                    .queue_mut(name)
+                    .and_then(Queue::limiter_mut)
+                    .into_iter()
+                    .for_each(Limiter::doubt_home);
+                store.ready.push(name);
+            }
+            let queue = store.queues.queue(name).expect("it was found above");
+            let known = queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.is_known());
+            if !known && queue.is_empty() && queue.line.is_empty() {
+                continue;
+            }
+            let told = queue.traffic.as_ref().and_then(|traffic| traffic.demand.told);
+            if told.is_none() || told != store.coordinator(name) {
+                let now = store.rt.now;
+                let queue = store.queues.queue_mut(name).expect("it was found above");
+                queue.traffic_mut(now).demand.begin_anew();
+            }
+            // Also if the coordinator is the same: a node that was alone meanwhile has stopped repeating its words.
+            self.balance(store, name, out);
+        }
+        self.routing.moved = (end < store.queues.slots()).then_some(end);
+    }
+
+    /// Lets the next queues tell members that are back about their waiting workers.
+    pub(crate) fn greet_returned(&mut self, store: &mut Store, out: &mut Effects) {
+        let Some((nodes, from)) = self.routing.returned else { return };
+        let end = (from + QUEUE_SLOTS).min(store.queues.slots());
+        for slot in from..end {
+            self.ask_the_returned(store, slot, nodes, out);
+        }
+        self.routing.returned = (end < store.queues.slots()).then_some((nodes, end));
+    }
+}

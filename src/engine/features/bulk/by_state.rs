@@ -1,0 +1,234 @@
+//! ENQUEUE IN and CANCEL IN: enqueue or cancel every job that a search finds, on all nodes.
+//!
+//! Each node handles the jobs that it is responsible for, so that none is handled twice, and reports their number at the end.
+//! Enqueueing a dead letter redrives it, as MOVE does. The client gets the sum when all nodes have reported, or after a minute
+//! what has been reported by then; the work goes on.
+
+use super::moving::{self, MOST_IN_TRANSIT, MOST_TASKS};
+use crate::bus::Message;
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::Order;
+use crate::engine::features::query::dashboard;
+use crate::engine::replication::{Replicator, handoff};
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::gather::{Gather, Gathered};
+use crate::engine::store::Store;
+use crate::engine::store::derived::dead_letter_source;
+use crate::engine::store::job::Job;
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::lifecycle::Cause;
+use crate::engine::store::phase::Phase;
+use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, UnixMillis};
+
+/// How many jobs one piece handles at most.
+const MOST_AT_ONCE: usize = 200;
+/// How long clients and other messages have their turn between two pieces.
+const PAUSE: Millis = Millis(1);
+/// How long a client waits at most.
+const TIMEOUT: Millis = Millis(60_000);
+
+/// This node's part of one operation.
+#[derive(Debug)]
+struct Task {
+    order: Order,
+    search: JobSearch<'static>,
+    scan: JobScan,
+    /// Younger jobs are left alone, so that a redriven job which fails again is not redriven again.
+    created_until: Ctime,
+    done: u64,
+    next_at: UnixMillis,
+    /// The node that gets the count, and its request ID.
+    asked_by: NodeId,
+    request: u64,
+}
+
+/// The bulk operations that have not finished.
+#[derive(Debug, Default)]
+pub(crate) struct BulkOperations {
+    tasks: Vec<Task>,
+    /// Those of this node: who waits, and the count so far.
+    counts: Gather<(Option<ClientId>, u64)>,
+}
+
+impl BulkOperations {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.tasks.iter().map(|task| task.next_at).chain(self.counts.next_deadline()).min()
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.tasks.is_empty()
+    }
+
+    pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
+        self.counts.forget_node(node, now);
+    }
+}
+
+impl BulkOperations {
+    /// Starts an operation on all nodes that can be reached, this one included.
+    pub(crate) fn begin_bulk(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        client: Option<ClientId>,
+        order: Order,
+        search: &JobSearch<'_>,
+        out: &mut Effects,
+    ) {
+        let asked = store.nodes.responsive();
+        let number = self.counts.begin((client, 0), store.nodes.members(), asked, store.rt.now + TIMEOUT);
+        if let Some(client) = client {
+            store.rt.blocked.insert(client, WaitsFor::Nodes);
+        }
+        let message =
+            Message::Order { number, ends: order == Order::End, search: Box::new(search.to_static()) };
+        store.nodes.send_all(asked, &message, out);
+        self.bulk_message(store, replicator, NodeIndex::MYSELF, number, order, search, out);
+    }
+
+    /// ORDER: a client of this or another node has started an operation.
+    pub(crate) fn bulk_message(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        sender: NodeIndex,
+        request: u64,
+        order: Order,
+        search: &JobSearch<'_>,
+        out: &mut Effects,
+    ) {
+        let asked_by = store.nodes.id(sender);
+        store.rt.work_by(store.rt.now + PAUSE);
+        if self.tasks.len() >= MOST_TASKS {
+            return self.report_count(store, asked_by, request, 0, out);
+        }
+        let created_until = if search.dead { store.close_generation() } else { Ctime(u64::MAX) };
+        self.tasks.push(Task {
+            order,
+            search: search.to_static(),
+            scan: JobScan::START,
+            created_until,
+            done: 0,
+            next_at: store.rt.now,
+            asked_by,
+            request,
+        });
+        // What is soon done is done at once.
+        self.continue_bulk(store, replicator, out);
+    }
+
+    /// Does the next piece of each task whose time has come, and answers those who have waited long enough.
+    pub(crate) fn continue_bulk(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) {
+        for mut task in std::mem::take(&mut self.tasks) {
+            if task.next_at <= store.rt.now {
+                run_piece(store, replicator, &mut task, out);
+                task.next_at = store.rt.now + PAUSE;
+            }
+            if task.scan.is_running() {
+                self.tasks.push(task);
+            } else {
+                self.report_count(store, task.asked_by, task.request, task.done, out);
+            }
+        }
+        while let Some(gathered) = self.counts.pop_overdue(store.rt.now) {
+            answer_count(store, gathered, out);
+        }
+    }
+
+    fn report_count(
+        &mut self,
+        store: &mut Store,
+        asked_by: NodeId,
+        number: u64,
+        jobs: u64,
+        out: &mut Effects,
+    ) {
+        if asked_by == store.nodes.me() {
+            self.count_message(store, NodeIndex::MYSELF, number, jobs, out);
+        } else if let Some(node) = store.nodes.find_member(&asked_by) {
+            store.nodes.send(node, Outgoing::Other(Box::new(Message::OrderDone { number, jobs })), out);
+        }
+    }
+
+    /// ORDERDONE: a node has handled so many jobs.
+    pub(crate) fn count_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        number: u64,
+        jobs: u64,
+        out: &mut Effects,
+    ) {
+        if let Some(gathered) = self.counts.reply(number, sender, |(_, sum)| *sum = sum.saturating_add(jobs))
+        {
+            answer_count(store, gathered, out);
+        }
+    }
+}
+
+fn run_piece(store: &mut Store, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
+    if task.search.dead && store.count_in(Phase::Replicating) >= MOST_IN_TRANSIT as u64 {
+        return;
+    }
+    let slots = store.scan_slots.take();
+    let sieve = dashboard::sieve(store, &task.search);
+    let is_wanted = |job: &Job| {
+        job.ctime <= task.created_until
+            && !(job.phase.is_held() && handoff::is_replaced(store, &job.id))
+            && dashboard::sift(store, &sieve, job).is_some()
+    };
+    let found = if let Ok(id) = JobId::parse(&task.search.text) {
+        task.scan = JobScan::default();
+        store.jobs.find(&id).filter(|index| is_wanted(&store.jobs[*index])).into_iter().collect()
+    } else {
+        task.scan.next(&store.jobs, slots, MOST_AT_ONCE, is_wanted)
+    };
+    let ids: Vec<JobId> = found.iter().map(|index| store.jobs[*index].id).collect();
+    task.done += match task.order {
+        Order::End if ids.is_empty() => 0,
+        Order::End => replicator.cancel(store, &ids, out) as u64,
+        Order::Queue => {
+            ids.iter().map(|id| u64::from(queue_now(store, replicator, id, task.search.dead, out))).sum()
+        }
+    };
+}
+
+fn queue_now(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    id: &JobId,
+    is_letter: bool,
+    out: &mut Effects,
+) -> bool {
+    let Some(index) = store.jobs.find(id) else { return false };
+    match store.jobs[index].phase {
+        Phase::Queued if is_letter => {
+            let home = dead_letter_source(store.jobs.extras(&store.jobs[index])).map(<[u8]>::to_vec);
+            home.is_some_and(|home| moving::move_job(store, replicator, index, &home, out).is_ok())
+        }
+        Phase::Delayed
+        | Phase::BackingOff
+        | Phase::Suspended
+        | Phase::Leased
+        | Phase::Standby
+        | Phase::AwaitingFanOut => !is_letter && store.queue(index, Cause::Command, out),
+        // Only ENQUEUE with the job's ID says that its transaction is committed.
+        Phase::Prepared => false,
+        Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Reserved | Phase::Ended => false,
+    }
+}
+
+/// The reply claims only how many jobs were handled, which is true of a partial count as well.
+fn answer_count(store: &mut Store, gathered: Gathered<(Option<ClientId>, u64)>, out: &mut Effects) {
+    if let Gathered::Complete((Some(client), count)) | Gathered::Partial((Some(client), count), _) = gathered
+    {
+        store.rt.blocked.answer(client, Reply::Int(count as i64), out);
+    }
+}

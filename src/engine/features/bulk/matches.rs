@@ -1,0 +1,142 @@
+//! MOVE … WHERE: finding the waiting jobs that a filter lets pass, and sending them to the node that moves them.
+//!
+//! Few jobs of a long queue may match, so a node goes through its job table in pieces first, and then takes the matches by age.
+
+use std::collections::BTreeSet;
+
+use super::moving::{MOST_TASKS, TICK};
+use crate::bus::Message;
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::job_table::JobTable;
+use crate::engine::store::phase::Phase;
+use crate::types::{Ctime, Filter, JobId, Millis, NodeId, NodeIndex, UnixMillis};
+
+/// The pause between two pieces.
+pub(crate) const SEARCH_PAUSE: Millis = Millis(1);
+/// How often the node that moves asks the others, each of which then goes through all its jobs.
+pub(crate) const SEARCH_EVERY: Millis = Millis(1000);
+
+/// The message that asks other nodes for the jobs of a queue that a filter lets pass, or for all jobs of the queue.
+pub(super) fn matches_request(queue: &[u8], filter: Option<&Filter>) -> Message<'static> {
+    Message::NeedMatches { queue: queue.into(), filter: filter.map_or(&b""[..], Filter::text).into() }
+}
+
+/// One search.
+#[derive(Debug)]
+pub(crate) struct Matches {
+    /// All jobs match if there is none.
+    filter: Option<Filter>,
+    scan: JobScan,
+    found: BTreeSet<(Ctime, JobId)>,
+}
+
+impl Matches {
+    pub(crate) fn new(filter: Option<Filter>) -> Matches {
+        Matches { filter, scan: JobScan::START, found: BTreeSet::new() }
+    }
+
+    pub(super) fn is_searching(&self) -> bool {
+        self.scan.is_running()
+    }
+
+    /// Begins another search, and returns the message that makes the other nodes search too.
+    pub(super) fn begin_again(&mut self, queue: &[u8]) -> Message<'static> {
+        self.scan = JobScan::START;
+        matches_request(queue, self.filter.as_ref())
+    }
+
+    /// Does a piece of the search.
+    pub(crate) fn search(&mut self, jobs: &JobTable, queue: Option<QueueId>, slots: usize) {
+        let found = self.scan.next(jobs, slots, usize::MAX, |job| {
+            Some(job.queue) == queue
+                && job.phase == Phase::Queued
+                && self.filter.as_ref().is_none_or(|filter| filter.admits(jobs.extras(job)))
+        });
+        self.found.extend(found.into_iter().map(|job| jobs[job].order()));
+    }
+
+    /// The oldest match that still waits in the queue; none while the search lasts.
+    pub(crate) fn next(&mut self, jobs: &JobTable) -> Option<JobIndex> {
+        if self.is_searching() {
+            return None;
+        }
+        let mut found = std::iter::from_fn(|| self.found.pop_first()).filter_map(|(_, id)| jobs.find(&id));
+        found.find(|job| jobs[*job].phase == Phase::Queued)
+    }
+
+    /// A match could not be moved, and is the next one again.
+    pub(super) fn put_back(&mut self, job: (Ctime, JobId)) {
+        self.found.insert(job);
+    }
+}
+
+/// Jobs that go to the MOVE of another node.
+#[derive(Debug)]
+struct Shipment {
+    to: NodeId,
+    queue: Box<[u8]>,
+    matches: Matches,
+    next_at: UnixMillis,
+}
+
+/// How many jobs one message of a shipment brings.
+const BATCH: usize = 100;
+
+/// What the MOVEs of other nodes have asked for.
+#[derive(Debug, Default)]
+pub(crate) struct Shipments(Vec<Shipment>);
+
+impl Shipments {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.0.iter().map(|shipment| shipment.next_at).min()
+    }
+}
+
+impl Shipments {
+    /// NEEDMATCHES: another node moves jobs by a filter, or all jobs if the filter is empty.
+    pub(crate) fn need_matches(&mut self, store: &mut Store, sender: NodeIndex, queue: &[u8], filter: &[u8]) {
+        let to = store.nodes.id(sender);
+        let is_known = self.0.iter().any(|shipment| shipment.to == to && *shipment.queue == *queue);
+        if let Ok(filter) = (!filter.is_empty()).then(|| Filter::parse(filter)).transpose()
+            && !is_known
+            && self.0.len() < MOST_TASKS
+        {
+            self.0.push(Shipment {
+                to,
+                queue: queue.into(),
+                matches: Matches::new(filter),
+                next_at: store.rt.now,
+            });
+            store.rt.work_by(store.rt.now);
+        }
+    }
+
+    pub(crate) fn go_on_shipping(&mut self, store: &mut Store, out: &mut Effects) {
+        let mut shipments = std::mem::take(&mut self.0);
+        shipments.retain_mut(|shipment| shipment.next_at > store.rt.now || ship_some(store, shipment, out));
+        self.0 = shipments;
+    }
+}
+
+/// False when the shipment is over.
+fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> bool {
+    let to = store.nodes.find_member(&shipment.to).filter(|node| store.nodes.responsive().contains(*node));
+    let Some(to) = to else { return false };
+    if shipment.matches.is_searching() {
+        let slots = store.scan_slots.take();
+        shipment.matches.search(&store.jobs, store.queues.find(&shipment.queue), slots);
+    }
+    let jobs: Vec<JobIndex> = std::iter::from_fn(|| shipment.matches.next(&store.jobs)).take(BATCH).collect();
+    if jobs.is_empty() {
+        shipment.next_at = store.rt.now + SEARCH_PAUSE;
+        return shipment.matches.is_searching();
+    }
+    let mark = out.images_mark();
+    jobs.into_iter().for_each(|job| store.deliver_out_of_turn(job, to, out));
+    let images = out.images_since(mark);
+    shipment.next_at = store.rt.now + TICK;
+    store.nodes.send(to, Outgoing::YourJobs { images }, out)
+}

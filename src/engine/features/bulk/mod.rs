@@ -1,0 +1,6 @@
+//! Operations on many jobs at once.
+
+pub(crate) mod by_state;
+pub(crate) mod matches;
+pub(crate) mod moving;
+pub(crate) mod purge;

@@ -1,0 +1,301 @@
+//! MOVE: jobs go to another queue, and dead letters back to where they come from.
+//!
+//! The node that gets the command moves the jobs that wait in its queue, a few at a time, and asks the other nodes for theirs
+//! as if a worker waited here. Each job is handed off to a successor (`replication/handoff.rs`), so an interrupted MOVE can be
+//! repeated. Only jobs that existed at the start are moved: a redriven job that fails again stays a dead letter.
+//!
+//! With a filter each node looks through its jobs (`matches.rs`), and the other nodes send only the jobs that match.
+
+use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
+use crate::bus::{MAX_JOBS, Message};
+use crate::engine::admission::admit::{self, Spec};
+use crate::engine::admission::origin::Origin;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::{AddJob, MoveJobs};
+use crate::engine::replication::{Replicator, handoff};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
+use crate::engine::store::outcomes::successor_of;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, LAST_ERROR};
+use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, Millis, Span32, UnixMillis};
+
+/// Jobs per second without RATE.
+const DEFAULT_RATE: u64 = 10_000;
+/// The time between two batches at high rates, and the most jobs of one batch.
+pub(super) const TICK: Millis = Millis(10);
+const LARGEST_BATCH: usize = 500;
+/// How many moved jobs may wait for their replicas before the next ones follow.
+pub(super) const MOST_IN_TRANSIT: usize = 1000;
+/// How often other nodes are asked for their jobs, and a refused job is tried again.
+const ASK_EVERY: Millis = Millis(50);
+/// After how long without any job the work is done. A node that has just got jobs from others gives none away for five seconds.
+const DONE_AFTER: Millis = Millis(8000);
+/// How long a grouped job waits for an earlier job of its group that another node has queued.
+const GROUP_TIMEOUT: Millis = Millis(3000);
+/// How many tasks that have ended can still be asked about.
+pub(super) const MOST_TASKS: usize = 100;
+/// How many jobs that cannot be moved are passed over in search of one that can.
+const MOST_PASSED_OVER: usize = 1000;
+const NANOS_PER_MS: u64 = 1_000_000;
+
+/// All MOVEs of this node, running or ended.
+#[derive(Debug, Default)]
+pub(crate) struct Moves {
+    tasks: Vec<Task>,
+}
+
+impl Moves {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.tasks.iter().filter(|task| task.is_running).map(|task| task.next_at).min()
+    }
+}
+
+#[derive(Debug)]
+struct Task {
+    from: Box<[u8]>,
+    /// `None`: each job goes back to the queue that it died in.
+    to: Option<Box<[u8]>>,
+    /// The search for the jobs that the filter lets pass, if there is a filter.
+    matches: Option<Matches>,
+    /// Younger jobs stay.
+    created_until: Ctime,
+    left: u64,
+    /// The time that each job takes at the rate, and when the next job is due, in nanoseconds.
+    nanos_apart: u64,
+    next_job_at: u64,
+    moved: u64,
+    /// Successors that are counted in `moved` and may still wait for their replicas.
+    in_transit: Vec<JobId>,
+    /// Why the destination takes no job at the moment.
+    refusal: Option<Refusal>,
+    is_running: bool,
+    next_at: UnixMillis,
+    last_job_at: UnixMillis,
+}
+
+impl Moves {
+    /// MOVE.
+    pub(crate) fn move_jobs(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        from: &[u8],
+        request: &MoveJobs<'_>,
+        out: &mut Effects,
+    ) -> Reply {
+        let tasks = &mut self.tasks;
+        match (request, tasks.iter().position(|task| *task.from == *from)) {
+            (MoveJobs::Start { .. }, Some(at)) if tasks[at].is_running => Reply::Refused(Refusal::IsMoving),
+            (MoveJobs::Start { to, count, rate, filter }, known) => {
+                known.into_iter().for_each(|at| drop(tasks.remove(at)));
+                if tasks.len() >= MOST_TASKS {
+                    match tasks.iter().position(|task| !task.is_running) {
+                        Some(at) => drop(tasks.remove(at)),
+                        None => return Reply::Refused(Refusal::TooManyMoves),
+                    }
+                }
+                let created_until = store.close_generation();
+                // Without a rate the first batch goes at once.
+                let (rate, start) =
+                    if *rate == 0 { (DEFAULT_RATE, store.rt.now - TICK) } else { (*rate, store.rt.now) };
+                self.tasks.push(Task {
+                    from: from.into(),
+                    to: to.map(Into::into),
+                    matches: filter.as_deref().map(|filter| Matches::new(Some(filter.clone()))),
+                    created_until,
+                    left: *count,
+                    nanos_apart: 1_000_000_000_u64.div_ceil(rate),
+                    next_job_at: start.0.saturating_mul(NANOS_PER_MS),
+                    moved: 0,
+                    in_transit: Vec::new(),
+                    refusal: None,
+                    is_running: true,
+                    next_at: store.rt.now,
+                    last_job_at: store.rt.now,
+                });
+                self.continue_moves(store, replicator, out);
+                store.rt.work_by(store.rt.now);
+                Reply::Ok
+            }
+            (MoveJobs::Stop, Some(at)) => {
+                tasks[at].is_running = false;
+                self.state_of_move(store, at)
+            }
+            (MoveJobs::State, Some(at)) => self.state_of_move(store, at),
+            (MoveJobs::State | MoveJobs::Stop, None) => Reply::Words(Vec::new()),
+        }
+    }
+
+    fn state_of_move(&self, store: &Store, at: usize) -> Reply {
+        let task = &self.tasks[at];
+        let in_transit = task.in_transit.iter().filter(|id| is_replicating(store, id)).count() as u64;
+        let state = if task.is_running || in_transit > 0 { "running" } else { "ended" };
+        let is_stuck = in_transit > 0 && store.rt.now.since(task.last_job_at) >= Millis(1000);
+        let refusal = task.refusal.filter(|_| task.is_running).or(is_stuck.then_some(Refusal::NotReplicated));
+        let rows = [("state", state.to_owned()), ("moved", (task.moved - in_transit).to_string())];
+        let rows = rows.into_iter().chain(refusal.map(|why| ("waiting", why.reason().to_owned())));
+        Reply::Words(rows.map(|(name, value)| vec![name.into(), value.into()]).collect())
+    }
+
+    /// Moves the jobs whose turn it is.
+    pub(crate) fn continue_moves(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) {
+        let mut tasks = std::mem::take(&mut self.tasks);
+        for task in &mut tasks {
+            if task.is_running && task.next_at <= store.rt.now {
+                move_some(store, replicator, task, out);
+            }
+        }
+        self.tasks = tasks;
+    }
+}
+
+fn is_replicating(store: &Store, id: &JobId) -> bool {
+    store.jobs.find(id).is_some_and(|job| store.jobs[job].phase == Phase::Replicating)
+}
+
+fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
+    let now = store.rt.now.0.saturating_mul(NANOS_PER_MS);
+    // Time in which there was nothing to move is not made up for.
+    task.next_job_at = task.next_job_at.max(now.saturating_sub(2 * TICK.0 * NANOS_PER_MS));
+    task.next_at = store.rt.now + ASK_EVERY;
+    task.in_transit.retain(|id| is_replicating(store, id));
+    for _ in 0..LARGEST_BATCH {
+        if task.next_job_at > now {
+            task.next_at = UnixMillis(task.next_job_at.div_ceil(NANOS_PER_MS)).max(store.rt.now + TICK);
+            return;
+        }
+        if task.in_transit.len() >= MOST_IN_TRANSIT {
+            task.next_at = store.rt.now + TICK;
+            return;
+        }
+        let Some((job, to)) = next_to_move(store, task) else {
+            return ask_for_more_to_move(store, task, out);
+        };
+        let (order, successor) =
+            (store.jobs[job].order(), successor_of(&store.jobs[job].id, Derivation::Move));
+        task.last_job_at = store.rt.now;
+        task.refusal = move_job(store, replicator, job, &to, out).err();
+        if task.refusal.is_some() {
+            return task.matches.iter_mut().for_each(|matches| matches.put_back(order));
+        }
+        task.in_transit.extend(is_replicating(store, &successor).then_some(successor));
+        task.next_job_at += task.nanos_apart;
+        (task.moved, task.left) = (task.moved + 1, task.left - 1);
+        if task.left == 0 {
+            task.is_running = false;
+            return;
+        }
+    }
+    task.next_at = store.rt.now + Millis(1);
+}
+
+/// The first job that waits in the queue and may go now, and where to.
+fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>)> {
+    if let Some(matches) = task.matches.as_mut().filter(|matches| matches.is_searching()) {
+        let slots = store.scan_slots.take();
+        matches.search(&store.jobs, store.queues.find(&task.from), slots);
+    }
+    let keeps_order = store.rt.now.since(task.last_job_at) < GROUP_TIMEOUT;
+    let destination = |index: JobIndex| {
+        let job = &store.jobs[index];
+        let to =
+            task.to.as_deref().or(died_in(store.jobs.extras(job)).filter(|queue| *queue != &*task.from))?;
+        let is_early = keeps_order
+            && store.jobs.member(index).is_some_and(|member| {
+                store.jobs.groups().before(member).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
+            });
+        (job.ctime <= task.created_until && !is_early).then(|| (index, to.to_vec()))
+    };
+    if let Some(matches) = &mut task.matches {
+        return std::iter::from_fn(|| matches.next(&store.jobs)).find_map(destination);
+    }
+    let (_, queue) = store.queues.find_queue(&task.from)?;
+    queue.created_until(&store.jobs, task.created_until).take(MOST_PASSED_OVER).find_map(destination)
+}
+
+/// No job is at hand: the search goes on, or other nodes may have more.
+fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
+    if task.matches.as_ref().is_some_and(Matches::is_searching) {
+        task.next_at = store.rt.now + SEARCH_PAUSE;
+        // The other nodes need about as long for their searches, so this time does not count as waiting for them.
+        task.last_job_at += SEARCH_PAUSE;
+        return;
+    }
+    task.is_running = !store.nodes.is_alone() && store.rt.now.since(task.last_job_at) < DONE_AFTER;
+    if !task.is_running {
+        return;
+    }
+    task.next_at = store.rt.now + SEARCH_EVERY;
+    if let Some(matches) = &mut task.matches {
+        return store.nodes.send_all(store.nodes.responsive(), &matches.begin_again(&task.from), out);
+    }
+    store.nodes.send_all(
+        store.nodes.members(),
+        &Message::NeedJobs { queue: task.from.to_vec().into(), count: MAX_JOBS },
+        out,
+    );
+    if store.rt.now.since(task.last_job_at) < SEARCH_EVERY {
+        task.next_at = store.rt.now + ASK_EVERY;
+    } else {
+        // NEEDJOBS brings only jobs that a worker may get, and so none of a paused queue.
+        store.nodes.send_all(store.nodes.responsive(), &matches_request(&task.from, None), out);
+    }
+}
+
+/// Hands a job off to a successor in the queue `to`. If that is refused, the job stays as it is.
+///
+/// A dead letter becomes a live job again, unless `to` holds dead letters too.
+pub(crate) fn move_job(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    to: &[u8],
+    out: &mut Effects,
+) -> Result<(), Refusal> {
+    if handoff::resume_hand_off(store, index, out) {
+        return Ok(());
+    }
+    let job = &store.jobs[index];
+    let (id, left) = (successor_of(&job.id, Derivation::Move), job.expires_at.since(store.rt.now));
+    let mut next = AddJob {
+        ttl: Some(left),
+        retry: Some(job.retry),
+        ..admit::derived_job(store, index, to, store.jobs.extras(job).for_another_job())
+    };
+    let home = died_in(&next.extras).map(<[u8]>::to_vec);
+    let is_home = home.as_deref() == Some(to);
+    if let Some(home) =
+        home.filter(|_| is_home || (next.extras.get(DEAD_LETTER).is_some() && !to.ends_with(DEAD_SUFFIX)))
+    {
+        next.retry = next.extras.number(FIRST_RETRY).map(|retry| Span32::new(Millis(retry)));
+        // Elsewhere it may be parked for inspection: it lives no shorter than as a letter, and can still be sent home.
+        next.ttl = (!is_home).then(|| left.max(store.policy_by_name(store.queues.find(to), to).ttl.millis()));
+        next.extras.remove(DEAD_LETTER);
+        if is_home {
+            [LAST_ERROR, FIRST_RETRY, DIED_IN].into_iter().for_each(|tag| next.extras.remove(tag));
+        } else {
+            next.extras.set(DIED_IN, &home);
+        }
+    }
+    let successor = admit::admit(
+        store,
+        replicator,
+        Spec { id: Some(id), source: Some(index), ..Spec::of(next) },
+        Origin::Move,
+    )?;
+    replicator.hand_off(store, index, successor, EndReason::Moved, out);
+    Ok(())
+}
+
+/// The queue in which a job became a dead letter, if it is one or was one.
+fn died_in<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
+    dead_letter_source(extras).or(extras.get(DIED_IN))
+}

@@ -1,0 +1,4 @@
+//! Reading and replaying retained jobs.
+
+pub(crate) mod read;
+pub(crate) mod replay;

@@ -1,0 +1,328 @@
+//! REPLAY: retained jobs are delivered again.
+//!
+//! The node that gets the command reads them page by page, as QREAD does, and adds a job for each. Each of these has a key made
+//! of the replay's name and the ID of the old job. So a page, or a whole replay under its name, can be repeated at any node,
+//! and adds only what is missing. A page counts only when every member has answered that has not failed.
+
+use std::collections::BTreeMap;
+
+use super::read::{KeptRows, Page, Reader, Readings};
+use crate::engine::admission::unique::Searches;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::topics::{ReadKept, ReplayJobs};
+use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Replication, Unique};
+use crate::engine::replication::Replicator;
+use crate::engine::store::Store;
+use crate::engine::store::retained::{AGAIN, KeptJob};
+use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
+use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, Millis, Span32, UnixMillis};
+
+/// How many jobs are read and added at a time.
+const PAGE: u32 = 500;
+/// How long to wait before a page is read again that lacked a node, or whose jobs were refused.
+const PAUSE: Millis = Millis(1000);
+/// For how long a replay can be repeated without doubling what is done already.
+const REPEATABLE: Millis = Millis(86_400_000);
+/// How many replays a node knows, running or ended.
+const MOST_TASKS: usize = 100;
+/// The request for a job names its task, and in so many low bits its lane.
+const LANE_BITS: u32 = 24;
+
+/// All REPLAYs of this node, running or ended.
+#[derive(Debug, Default)]
+pub(crate) struct Replays {
+    tasks: Vec<Task>,
+    last_number: u64,
+}
+
+impl Replays {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.tasks
+            .iter()
+            .filter_map(|task| if let Stage::ReadAt(at) = task.stage { Some(at) } else { None })
+            .min()
+    }
+
+    /// Forgets all replays. Numbers are not used again, since reads may still be under way.
+    pub(crate) fn clear(&mut self) {
+        self.tasks.clear();
+    }
+}
+
+#[derive(Debug)]
+struct Task {
+    number: u64,
+    queue: Box<[u8]>,
+    into: Box<[u8]>,
+    name: Box<[u8]>,
+    filter: Option<Filter>,
+    /// Where the page at hand begins.
+    from: Ctime,
+    to: Ctime,
+    stage: Stage,
+    replayed: u64,
+    /// Why the page at hand has to be repeated.
+    waiting: Option<&'static str>,
+    /// Whether some page lacked the jobs of a failed node.
+    is_partial: bool,
+}
+
+#[derive(Debug)]
+enum Stage {
+    ReadAt(UnixMillis),
+    Reading,
+    Adding(Adding),
+    Ended,
+}
+
+/// The jobs of a page on their way into the queue.
+#[derive(Debug)]
+struct Adding {
+    /// What is left to add, the next job last. The jobs of one group share a lane, and are added one after the other.
+    lanes: Vec<Vec<(JobId, Vec<u8>)>>,
+    /// How many lanes have a job under way.
+    busy: usize,
+    jobs: u64,
+    next: Option<Ctime>,
+}
+
+impl Task {
+    fn is_running(&self) -> bool {
+        !matches!(self.stage, Stage::Ended)
+    }
+
+    fn state(&self) -> Reply {
+        let state = match (self.is_running(), self.is_partial) {
+            (true, _) => "running",
+            (false, true) => "partial",
+            (false, false) => "ended",
+        };
+        let rows = [
+            ("state", state.into()),
+            ("name", self.name.to_vec()),
+            ("replayed", self.replayed.to_string().into_bytes()),
+        ];
+        let waiting = self.waiting.filter(|_| self.is_running()).map(|why| ("waiting", why.into()));
+        Reply::Words(rows.into_iter().chain(waiting).map(|(name, value)| vec![name.into(), value]).collect())
+    }
+
+    /// The next job of a lane.
+    fn take_job(&mut self, lane: usize) -> Option<AddUnique<'_>> {
+        let Stage::Adding(adding) = &mut self.stage else { return None };
+        let (id, bytes) = adding.lanes.get_mut(lane)?.pop()?;
+        adding.busy += 1;
+        let kept = KeptJob::read(&bytes).expect("a reading takes only rows that it can read");
+        let mut extras = Extras::parse(kept.ordering).unwrap_or_default().to_static();
+        extras.remove(PLACE);
+        if !kept.attributes.is_empty() {
+            extras.set(ATTRIBUTES, kept.attributes);
+        }
+        let word = if self.into == self.queue { AGAIN } else { b"replay " };
+        let key = [word, &self.name, b" ", &id.text()].concat().into();
+        let job = AddJob {
+            queue: &self.into,
+            body: BodyArg::Owned(kept.body.to_vec()),
+            timeout: Millis(0),
+            replicate: None,
+            ttl: None,
+            retry: None,
+            delay: Span32::ZERO,
+            at: None,
+            maxlen: None,
+            replication: Replication::Sync,
+            extras,
+        };
+        let once_added = Some(OnceAdded::Replayed { task: self.number << LANE_BITS | lane as u64 });
+        Some(AddUnique {
+            job,
+            unique: Unique { key, window: Some(REPEATABLE), is_cause: true, once_added, ..Unique::default() },
+        })
+    }
+
+    /// Goes on to the next page, or repeats this one, if no job of it is under way any more.
+    fn finish_page(&mut self, now: UnixMillis) {
+        let Stage::Adding(Adding { busy: 0, jobs, next, .. }) = self.stage else { return };
+        if self.waiting.is_some() {
+            self.stage = Stage::ReadAt(now + PAUSE);
+            return;
+        }
+        self.replayed += jobs;
+        self.stage = match next.filter(|next| *next <= self.to) {
+            Some(next) => {
+                self.from = next;
+                Stage::ReadAt(now + Millis(1))
+            }
+            None => Stage::Ended,
+        };
+    }
+}
+
+impl Replays {
+    /// REPLAY.
+    pub(crate) fn replay(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        readings: &mut Readings,
+        client: ClientId,
+        queue: &[u8],
+        what: ReplayJobs<'_>,
+        out: &mut Effects,
+    ) {
+        let tasks = &mut self.tasks;
+        let known = tasks.iter().position(|task| *task.queue == *queue);
+        let ReplayJobs::Start { from, to, into, filter, name } = what else {
+            if let (ReplayJobs::Stop, Some(at)) = (what, known) {
+                tasks[at].stage = Stage::Ended;
+            }
+            return out.reply(client, known.map_or(Reply::Words(Vec::new()), |at| tasks[at].state()));
+        };
+        let into = into.unwrap_or(queue);
+        // The same replay may be repeated.
+        if known.is_some_and(|at| {
+            tasks[at].is_running() && (name != Some(&tasks[at].name) || *into != *tasks[at].into)
+        }) {
+            let text =
+                "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
+            return out.refuse(client, Refusal::TooManyReplays, text.into());
+        }
+        known.into_iter().for_each(|at| drop(tasks.remove(at)));
+        if tasks.len() >= MOST_TASKS {
+            match tasks.iter().position(|task| !task.is_running()) {
+                Some(at) => drop(tasks.remove(at)),
+                None => return out.reply(client, Reply::Refused(Refusal::TooManyReplays)),
+            }
+        }
+        self.last_number += 1;
+        let name = name.map_or_else(|| store.rt.now.0.to_string().into_bytes(), <[u8]>::to_vec);
+        // What is done from now on is none of it.
+        let to = to.min(store.close_generation());
+        self.tasks.push(Task {
+            number: self.last_number,
+            queue: queue.into(),
+            into: into.into(),
+            name: name.clone().into(),
+            filter,
+            from,
+            to,
+            stage: Stage::ReadAt(store.rt.now),
+            replayed: 0,
+            waiting: None,
+            is_partial: false,
+        });
+        self.continue_replays(store, replicator, searches, readings, out);
+        out.reply(client, Reply::Words(vec![vec![b"name".to_vec(), name]]));
+    }
+
+    /// Reads the next page of each replay whose time has come.
+    pub(crate) fn continue_replays(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        readings: &mut Readings,
+        out: &mut Effects,
+    ) {
+        for at in 0..self.tasks.len() {
+            let task = &mut self.tasks[at];
+            if !matches!(task.stage, Stage::ReadAt(due) if due <= store.rt.now) {
+                continue;
+            }
+            task.stage = Stage::Reading;
+            let (reader, queue) = (Reader::Replay(task.number), task.queue.clone());
+            let request = ReadKept {
+                queue: &queue,
+                from: task.from,
+                to: task.to,
+                count: PAGE,
+                filter: task.filter.clone(),
+            };
+            if let Some(page) = readings.read_page(store, reader, &request, out) {
+                self.replay_page(store, replicator, searches, page, out);
+            }
+        }
+    }
+
+    /// A page was read: adds the first job of each lane.
+    pub(crate) fn replay_page(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        page: Page,
+        out: &mut Effects,
+    ) {
+        let is_reading = |task: &Task| task.number == page.task && matches!(task.stage, Stage::Reading);
+        let Some(at) = self.tasks.iter().position(is_reading) else { return };
+        let mut task = self.tasks.remove(at);
+        // Without a slow node's jobs the others would be added out of order.
+        let is_slow = !page.missing.intersection(store.nodes.alive()).is_empty();
+        task.waiting = is_slow.then_some("a node does not answer");
+        task.is_partial |= !is_slow && !page.missing.is_empty();
+        let jobs = page.rows.len() as u64;
+        let lanes = if is_slow { Vec::new() } else { lanes_of(page.rows) };
+        let count = lanes.len();
+        task.stage = Stage::Adding(Adding { lanes, busy: 0, jobs, next: page.next });
+        for lane in 0..count {
+            if let Some(job) = task.take_job(lane) {
+                searches.add_unique(store, replicator, None, job, out);
+            }
+        }
+        task.finish_page(store.rt.now);
+        self.tasks.insert(at, task);
+        store.rt.work_by(store.rt.now + Millis(1));
+    }
+
+    /// A job of a replay exists, or was refused: then the rest of its lane waits for the repetition of the page.
+    pub(crate) fn job_was_replayed(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        request: u64,
+        result: Result<JobId, Refusal>,
+        out: &mut Effects,
+    ) {
+        let Some(at) = self.tasks.iter().position(|task| task.number == request >> LANE_BITS) else {
+            return;
+        };
+        let Stage::Adding(adding) = &mut self.tasks[at].stage else { return };
+        adding.busy = adding.busy.saturating_sub(1);
+        let mut task = self.tasks.remove(at);
+        match result {
+            Err(why) => task.waiting = Some(why.reason()),
+            Ok(_) => {
+                if let Some(job) = task.take_job((request & ((1 << LANE_BITS) - 1)) as usize) {
+                    searches.add_unique(store, replicator, None, job, out);
+                }
+            }
+        }
+        task.finish_page(store.rt.now);
+        self.tasks.insert(at, task);
+        store.rt.work_by(store.rt.now + Millis(1));
+    }
+}
+
+/// Sorts the rows of a page into lanes: one for each group, in the order of its places, and one for each other job.
+fn lanes_of(rows: KeptRows) -> Vec<Vec<(JobId, Vec<u8>)>> {
+    let (mut lanes, mut by_group) = (Vec::<Vec<_>>::new(), BTreeMap::new());
+    for ((_, id), bytes) in rows {
+        let ordering =
+            KeptJob::read(&bytes).and_then(|kept| Extras::parse(kept.ordering)).unwrap_or_default();
+        let lane = ordering
+            .get(GROUP)
+            .map_or(lanes.len(), |group| *by_group.entry(group.to_vec()).or_insert(lanes.len()));
+        if lane == lanes.len() {
+            lanes.push(Vec::new());
+        }
+        lanes[lane].push((ordering.number(PLACE), id, bytes));
+    }
+    let in_reverse = |mut lane: Vec<(Option<u64>, JobId, Vec<u8>)>| {
+        lane.sort_by_key(|(place, ..)| *place);
+        lane.into_iter().rev().map(|(_, id, bytes)| (id, bytes)).collect()
+    };
+    lanes.into_iter().map(in_reverse).collect()
+}

@@ -1,0 +1,89 @@
+//! What the features do when the cluster or this node changes, and their background work.
+
+use super::FeatureSet;
+use super::bulk::moving::Moves;
+use crate::engine::admission::unique::Searches;
+use crate::engine::api::effect::Effects;
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::event::Lifecycle;
+use crate::engine::store::Store;
+use crate::types::UnixMillis;
+
+impl FeatureSet {
+    pub(crate) fn features_hear(&mut self, store: &mut Store, event: &Lifecycle, out: &mut Effects) {
+        match *event {
+            Lifecycle::NodeForgotten(node) => {
+                self.questions.forget_node(node, store.rt.now);
+                self.readings.forget_node(node, store.rt.now);
+                self.bulk.forget_node(node, store.rt.now);
+                self.forwards.forget_node(node, store.rt.now);
+                store.rt.work_by(store.rt.now);
+            }
+            Lifecycle::PolicyChanged => {
+                self.subscriptions.subscriptions_have_changed(store);
+                self.resumption.look_for_suspended_jobs(store, out);
+            }
+            Lifecycle::Restored => {
+                self.schedules.load_schedules(store);
+                self.subscriptions.subscriptions_have_changed(store);
+                self.missed_bindings.look_for_missed_bindings(store);
+            }
+            Lifecycle::Flushed => {
+                self.moves = Moves::default();
+                self.replays.clear();
+                self.schedules.load_schedules(store);
+            }
+            Lifecycle::NodeBack(_)
+            | Lifecycle::NodeAnswers(_)
+            | Lifecycle::NodeMeetsAgain(_)
+            | Lifecycle::NodeFailed(_)
+            | Lifecycle::CatchingUp(_)
+            | Lifecycle::CoordinatorsChanged
+            | Lifecycle::Leaving(_) => {}
+        }
+    }
+
+    /// When a feature has background work next.
+    pub(crate) fn next_feature_work(&self, store: &Store) -> Option<UnixMillis> {
+        let scans = (self.purges.has_work() || self.resumption.has_work()).then_some(store.rt.now);
+        let times = [
+            scans,
+            self.missed_bindings.next_deadline(),
+            self.end_waits.next_deadline(),
+            self.schedules.next_deadline(),
+            self.moves.next_deadline(),
+            self.shipments.next_deadline(),
+            self.replays.next_deadline(),
+            self.readings.next_deadline(),
+            self.questions.next_deadline(),
+            self.forwards.next_deadline(),
+            self.bulk.next_deadline(),
+            self.subscriptions.next_deadline(),
+        ];
+        times.into_iter().flatten().min().map(|at| at.max(store.rt.now))
+    }
+
+    pub(crate) fn do_feature_work(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        out: &mut Effects,
+    ) {
+        self.purges.go_on_purging(store, replicator, out);
+        self.resumption.resume_suspended_jobs(store, out);
+        self.missed_bindings.hand_off_missed_jobs(store, replicator, out);
+        self.end_waits.poll_for_due_ends(store, out);
+        self.schedules.run_schedules(store, replicator, searches, out);
+        self.moves.continue_moves(store, replicator, out);
+        self.shipments.go_on_shipping(store, out);
+        self.replays.continue_replays(store, replicator, searches, &mut self.readings, out);
+        for page in self.readings.time_out_readings(store, out) {
+            self.replays.replay_page(store, replicator, searches, page, out);
+        }
+        self.questions.answer_without_the_silent(store, out);
+        self.forwards.time_out_forwards(store, out);
+        self.bulk.continue_bulk(store, replicator, out);
+        self.subscriptions.look_at_subscriptions(store, replicator, &mut self.bulk, out);
+    }
+}

@@ -1,0 +1,49 @@
+//! Features: everything that is built from the layers below. Each has a struct with private state, or needs none.
+
+pub(crate) mod bulk;
+pub(crate) mod dead_letter;
+pub(crate) mod fencing;
+pub(crate) mod history;
+pub(crate) mod lifecycle;
+pub(crate) mod overflow;
+pub(crate) mod prepared;
+pub(crate) mod qconf;
+pub(crate) mod query;
+pub(crate) mod retry;
+pub(crate) mod schedules;
+pub(crate) mod timers;
+pub(crate) mod topics;
+pub(crate) mod waitjob;
+pub(crate) mod worker;
+
+use bulk::by_state::BulkOperations;
+use bulk::matches::Shipments;
+use bulk::moving::Moves;
+use bulk::purge::Purges;
+use fencing::Forwards;
+use history::read::Readings;
+use history::replay::Replays;
+use query::global::Questions;
+use schedules::Schedules;
+use timers::Resumption;
+use topics::fan_out::MissedBindings;
+use topics::subscriptions::Subscriptions;
+use waitjob::EndWaits;
+
+/// The state of all features.
+#[derive(Default)]
+pub(crate) struct FeatureSet {
+    pub(crate) end_waits: EndWaits,
+    pub(crate) schedules: Schedules,
+    pub(crate) subscriptions: Subscriptions,
+    pub(crate) purges: Purges,
+    pub(crate) questions: Questions,
+    pub(crate) bulk: BulkOperations,
+    pub(crate) moves: Moves,
+    pub(crate) shipments: Shipments,
+    pub(crate) replays: Replays,
+    pub(crate) readings: Readings,
+    pub(crate) resumption: Resumption,
+    pub(crate) missed_bindings: MissedBindings,
+    pub(crate) forwards: Forwards,
+}

@@ -1,0 +1,50 @@
+//! Queues with more jobs than they have room for: some of the jobs end.
+//!
+//! Workers that wait come first, so a job that somebody takes at once is never in excess. With `overflow reject` nothing
+//! ends: admission refuses new jobs. Jobs that come back from a worker or another node always find room.
+
+use super::dead_letter::{self, Death};
+use crate::engine::api::effect::Effects;
+use crate::engine::api::policy::PolicyField;
+use crate::engine::api::policy::values::Overflow;
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived;
+use crate::types::EndReason;
+
+/// How many jobs a step ends at most. A queue that was given less room than it needs gets there with the next jobs.
+const MOST_AT_ONCE: usize = 1000;
+
+/// Ends jobs until the others have room.
+#[inline]
+pub(crate) fn make_room(store: &mut Store, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+    if store.queues.queue(name).is_some_and(|queue| queue.has_excess()) {
+        end_excess(store, replicator, name, out);
+    }
+}
+
+#[cold]
+fn end_excess(store: &mut Store, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+    for _ in 0..MOST_AT_ONCE {
+        let queue = store.queues.queue(name);
+        let Some((index, overflow)) = queue.and_then(|queue| queue.excess(&store.jobs)) else { return };
+        if is_spared(store, index) {
+            return store.queues.open(name, store.rt.now).tolerate_excess();
+        }
+        if overflow == Overflow::Dead
+            && dead_letter::dead_letter(store, replicator, index, Death::NoRoom, out)
+        {
+            continue;
+        }
+        let id = store.jobs[index].id;
+        replicator.acknowledge_by_id(store, id, EndReason::Dropped, out);
+    }
+}
+
+/// Dead letters and status checks make room only under a limit that was set for their queue by name.
+fn is_spared(store: &Store, index: JobIndex) -> bool {
+    let job = &store.jobs[index];
+    let is_own = |field| store.queues.policies.is_set_exactly(store.queues.name(job.queue), field);
+    is_derived(store.jobs.extras(job)) && !is_own(PolicyField::MaxLength) && !is_own(PolicyField::MaxBytes)
+}

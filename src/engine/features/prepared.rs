@@ -1,0 +1,241 @@
+//! Prepared jobs (ADDJOB … PREPARED): jobs that exist once their producer says so.
+//!
+//! A producer that changes its database and adds a job wants both or neither. It adds the job prepared, changes its database,
+//! and then says ENQUEUE or CANCEL. Until then the job has its copies, and no worker gets it. If the producer says nothing, since
+//! it died, a question appears in a queue of its own: a job with the same body, which names the prepared job. Whoever answers it
+//! looks into the database and says ENQUEUE or CANCEL instead of the producer.
+//!
+//! When each question is due follows from the time of the job's creation, and its ID from its number. So the holders of the job need not
+//! agree on who asks. Until the commit, the job's `additional_deliveries` counts the questions that were due while this node ran.
+
+use super::topics::fan_out;
+use crate::bus::{Counts, Message};
+use crate::engine::admission::add;
+use crate::engine::admission::admit::{self, Spec};
+use crate::engine::admission::origin::Origin;
+use crate::engine::admission::unique::resolve;
+use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::request::AddJob;
+use crate::engine::replication::Replicator;
+use crate::engine::replication::pending::Then;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
+use crate::engine::store::details::job_ids;
+use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
+use crate::engine::store::journal::Change;
+use crate::engine::store::lifecycle::Cause;
+use crate::engine::store::lifecycle::due::Due;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{ATTRIBUTES, FIRST_DELAY, PREPARED, set_attribute};
+use crate::types::{ArgList, Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
+
+/// How often is asked before a prepared job is given up.
+const MOST_QUESTIONS: u32 = 15;
+/// The longest pause between two questions.
+const LONGEST_PAUSE: Millis = Millis(3_600_000);
+
+/// When a question is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Question {
+    /// How many were due before.
+    number: u32,
+    /// When the next one is.
+    next_at: UnixMillis,
+}
+
+/// The last question that is due about a job that was created then, and prepared for so long; none if none is yet.
+fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Question>, UnixMillis) {
+    let backoff = ExpBackoff::new(first.max(Millis(1)), LONGEST_PAUSE.max(first));
+    let mut at = created + first;
+    if at > now {
+        return (None, at);
+    }
+    for number in 0.. {
+        let pause = backoff.delay(number + 1);
+        at += pause;
+        if at > now {
+            return (Some(Question { number, next_at: at }), at);
+        }
+        if pause >= LONGEST_PAUSE {
+            let further = now.since(at).0 / pause.0 + 1;
+            let next_at = at + Millis(further * pause.0);
+            return (Some(Question { number: number.saturating_add(further as u32), next_at }), next_at);
+        }
+    }
+    unreachable!("the pause doubles until it is the longest")
+}
+
+/// ENQUEUE names jobs that this node does not hold. They may be prepared, and whoever answers a question may be at any node.
+pub(super) fn commit_elsewhere(store: &mut Store, ids: ArgList<'_>, out: &mut Effects) {
+    let jobs: Vec<JobId> = job_ids(ids).filter(|id| !store.remembers(id)).collect();
+    if !jobs.is_empty() {
+        store.nodes.send_all(store.nodes.responsive(), &Message::Commit { jobs }, out);
+    }
+}
+
+/// COMMIT: one holder of each prepared job queues it, and so tells the others.
+pub(crate) fn commit_message(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    jobs: &[JobId],
+    out: &mut Effects,
+) {
+    for id in jobs {
+        let Some(index) = store.jobs.find(id) else { continue };
+        let job = &store.jobs[index];
+        if store.jobs.extras(job).get(PREPARED).is_some()
+            && store.is_first_of(job.replicas.confirmed().intersection(store.nodes.responsive()), *id)
+        {
+            commit_prepared(store, replicator, index, out);
+        }
+    }
+}
+
+/// ENQUEUE has named a prepared job. False if it does not exist yet.
+pub(super) fn commit_prepared(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
+    if store.jobs[index].phase == Phase::Replicating {
+        return false;
+    }
+    store.hold_replies(Hold::Policy);
+    if !resolve::claim_key(store, replicator, index, out) {
+        // Another job has got its key meanwhile, and stands for it.
+        replicator.ack_known(store, index, EndReason::Dropped, out);
+        return true;
+    }
+    store.commit(index);
+    let job = &store.jobs[index];
+    let delay = Millis(store.jobs.extras(job).number(FIRST_DELAY).unwrap_or(0));
+    let (holders, left) =
+        (job.holders(), Millis(delay.0.saturating_sub(store.rt.now.since(job.ctime.millis()).0)));
+    if left > Millis(0) {
+        // The other holders learn by this that it is prepared no more.
+        store.jobs[index].flags.remove(JobFlags::ANNOUNCED);
+        store.set_due(index, Due::In(left));
+        store.tell_that_held_to(holders, index, left, Counts::NONE, out);
+    } else if !(fan_out::has_missed_binding(store, job)
+        && fan_out::enter_topic_again(store, replicator, index, out))
+    {
+        // They learn it by QUEUED.
+        store.jobs[index].flags.insert(JobFlags::ANNOUNCED);
+        store.queue(index, Cause::First, out);
+    }
+    true
+}
+
+/// The timer of a prepared job has fired, or the job is new: asks about it if it is time to, and sets the timer again.
+pub(crate) fn check_on_prepared(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) {
+    let job = &store.jobs[index];
+    let Some(first) = store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
+    let (question, mut next_at) = last_due(job.ctime.millis(), first, store.rt.now);
+    // Nobody could answer the questions that were due while this node was down, or that its clock has skipped.
+    let asked = u32::from(job.additional_deliveries);
+    if question.is_some_and(|question| question.number.min(asked) >= MOST_QUESTIONS) {
+        replicator.ack_known(store, index, EndReason::Unanswered, out);
+        return;
+    }
+    if !job.id.is_from(&store.nodes.me()) {
+        // The node that added it asks first.
+        next_at = next_at + SHORTEST_PATIENCE + store.jitter();
+    }
+    store.set_due(index, Due::In(next_at.since(store.rt.now)));
+    store.mark_changed(index, Change::Standing);
+    if let Some(question) = question {
+        let job = &mut store.jobs[index];
+        job.additional_deliveries = job.additional_deliveries.saturating_add(1);
+        add_status_check(store, replicator, index, question, out);
+    }
+}
+
+fn add_status_check(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    question: Question,
+    out: &mut Effects,
+) {
+    let job = &store.jobs[index];
+    let queue = [store.queues.name(job.queue), CHECK_SUFFIX].concat();
+    let id = status_check_id(&job.id, &queue, question.number);
+    if store.remembers(&id) {
+        return;
+    }
+    let mut extras = Extras::NONE;
+    if let Some(attributes) = store.jobs.extras(job).get(ATTRIBUTES) {
+        extras.set(ATTRIBUTES, attributes);
+    }
+    let about = job.id.text();
+    if !set_attribute(&mut extras, CHECKED_JOB, &about) {
+        // There is no room beside the job's own, and this one is what counts.
+        extras.remove(ATTRIBUTES);
+        set_attribute(&mut extras, CHECKED_JOB, &about);
+    }
+    let ttl = question.next_at.since(store.rt.now).max(Millis(1000));
+    let check = AddJob { ttl: Some(ttl), ..admit::derived_job(store, index, &queue, extras) };
+    add::add(
+        store,
+        replicator,
+        Spec { id: Some(id), source: Some(index), ..Spec::of(check) },
+        Origin::StatusCheck,
+        Then::Nothing,
+        out,
+    );
+}
+
+/// A prepared job is committed or has ended: withdraws its status checks, unless a worker has them.
+pub(crate) fn withdraw_status_checks(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    job: &JobId,
+    queue: &[u8],
+    (created, first): (UnixMillis, Millis),
+    out: &mut Effects,
+) {
+    let queue = [queue, CHECK_SUFFIX].concat();
+    let due = last_due(created, first, store.rt.now).0.map_or(0, |question| question.number);
+    // The clocks of the holders differ, and a check lives a little beyond the next one.
+    for number in due.saturating_sub(1)..=due.saturating_add(1) {
+        let Some(check) = store.jobs.find(&status_check_id(job, &queue, number)) else { continue };
+        match store.jobs[check].phase {
+            Phase::Replicating => replicator.abandon(store, check, out),
+            Phase::Ended | Phase::Leased => {}
+            _ => _ = replicator.ack_known(store, check, EndReason::Cancelled, out),
+        }
+    }
+}
+
+fn status_check_id(job: &JobId, queue: &[u8], number: u32) -> JobId {
+    job.derive(Derivation::Question, &[queue, &number.to_le_bytes()].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn questions_come_at_growing_intervals_and_then_hourly() {
+        let created = UnixMillis(1_800_000_000_000);
+        let after = |seconds: u64| {
+            let (question, next_at) = last_due(created, Millis(10_000), created + Millis(seconds * 1000));
+            (question.map(|question| question.number), next_at.since(created).0 / 1000)
+        };
+        assert_eq!(after(9), (None, 10));
+        assert_eq!(after(10), (Some(0), 30));
+        assert_eq!(after(29), (Some(0), 30));
+        assert_eq!(after(30), (Some(1), 70));
+        assert_eq!(after(70), (Some(2), 150));
+        assert_eq!(after(5_110), (Some(8), 8_710));
+        assert_eq!(after(8_710), (Some(9), 12_310));
+        assert_eq!(after(1_000_000), (Some(284), 1_002_310));
+    }
+}

@@ -1,0 +1,91 @@
+//! All nodes know what queues are told.
+//!
+//! A change goes to all nodes at once. What gets lost, and what happened while a node was away or no member yet, is found
+//! out with the pings: whoever is answered says what it knows as one number. If that differs from what the other knows,
+//! the other names the numbers of its parts, and gets the values of those that differ. Each node finds out what it
+//! lacks itself, so a pair knows the same after each has pinged the other once.
+//!
+//! Nodes that do not know such messages are told of pauses of single queues with PAUSE, as by RC1.
+
+use crate::bus::{Features, Message};
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::policy::binding::BIND;
+use crate::engine::runtime::event::Event;
+use crate::engine::store::Store;
+use crate::engine::store::policy::ROWS;
+use crate::engine::store::policy::map::{PARTS, is_of_schedule};
+use crate::types::{NodeIndex, NodeSet, PolicyRow};
+
+/// A node has answered: tells it what this one knows. Says nothing if it knows nothing.
+pub(crate) fn compare_policies(store: &mut Store, node: NodeIndex, out: &mut Effects) {
+    let knows_nothing = store.queues.policies.is_empty() && store.users.shared().is_none();
+    if knows_nothing || !store.nodes.those_with(Features::SKIPS).contains(node) {
+        return;
+    }
+    store.tidy_policies();
+    let digests = vec![sum(&own_digests(store))];
+    store.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
+}
+
+/// POLICYDIGESTS: another node tells what it knows, in one number or in one for each part.
+pub(crate) fn policy_digests(store: &mut Store, sender: NodeIndex, theirs: &[u64], out: &mut Effects) {
+    let ours = own_digests(store);
+    if let [all] = theirs {
+        if *all != sum(&ours) {
+            let digests = ours.to_vec();
+            store.nodes.send(sender, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
+        }
+        return;
+    }
+    // Another version may divide its map otherwise; then it gets everything.
+    let theirs = theirs.try_into().unwrap_or(ours.map(|digest| !digest));
+    let differs = std::array::from_fn(|part| ours[part] != theirs[part]);
+    let mut rows = store.queues.policies.differing_rows(differs);
+    rows.extend(store.users.shared().into_iter().flat_map(|users| users.differing_rows(differs)));
+    for rows in rows.chunks(ROWS) {
+        store.nodes.send_all(NodeSet::only(sender), &Message::Policies { rows: rows.to_vec() }, out);
+    }
+}
+
+/// What this node knows of queues and may tell of users, in one number for each part.
+fn own_digests(store: &Store) -> [u64; PARTS] {
+    let of_users = store.users.shared().map_or([0; PARTS], |users| *users.digests());
+    std::array::from_fn(|part| store.queues.policies.digests()[part].wrapping_add(of_users[part]))
+}
+
+/// POLICIES: takes over what is later than what this node knows.
+pub(crate) fn policies_message(store: &mut Store, rows: &[PolicyRow]) {
+    let mut changed: Vec<(&[u8], bool)> = Vec::new();
+    let mut has_binding = false;
+    for row in rows.iter().filter(|row| row.stamp.is_some()) {
+        if row.is_of_user() {
+            if store.users.are_shared {
+                store.take_user(row);
+            }
+            continue;
+        }
+        let name = (&*row.queue, is_of_schedule(&row.field));
+        if !store.queues.policies.insert(row) {
+            continue;
+        }
+        if changed.last() != Some(&name) {
+            changed.push(name);
+        }
+        has_binding |= row.field.starts_with(BIND) && row.value.is_some();
+    }
+    for (name, is_schedule) in changed {
+        if is_schedule {
+            store.schedule_was_told(name);
+        } else {
+            store.policy_changed(name);
+        }
+    }
+    store.note_purges(rows);
+    if has_binding {
+        store.emit(Event::BindingLearned);
+    }
+}
+
+fn sum(digests: &[u64]) -> u64 {
+    digests.iter().fold(0, |sum, digest| sum.wrapping_add(*digest))
+}

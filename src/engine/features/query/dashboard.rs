@@ -1,0 +1,402 @@
+//! What nodes know, for the web page, which shows the whole cluster: queues in numbers, and jobs in any state.
+//!
+//! A question goes to one node and says where that node is to go on; the answer says where next. So the node that asks keeps
+//! nothing, the one that answers decides how much it looks at, and no piece takes longer than about a millisecond. Whoever
+//! asks puts the pieces together (`net/http/cluster.rs`).
+//!
+//! Counting jobs that are delayed or held back as they come and go would be a cost for every job. Here they are counted when
+//! somebody looks: a million jobs take some ten milliseconds.
+//!
+//! *Alternative:* QSCAN GLOBAL asks all nodes at once, in an order of names that all compute alike, so that a client needs one
+//! cursor. For that each call looks at all queues, which is too much for 100,000 of them every few seconds.
+
+use std::collections::BTreeMap;
+
+use super::global;
+use super::scan::active_part;
+use crate::bus::Message;
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::AskPiece;
+use crate::engine::api::request::states::{ActiveJob, JobState, JobStates};
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::derived::dead_letter_source;
+use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::lifecycle::due::pause_left;
+use crate::types::extras::{ATTRIBUTES, ENDED_AT, ENDED_IN, Pairs, RESULT};
+use crate::types::{
+    BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, JobSearch, NodeId, NodeIndex, NodeSet, Piece, Place,
+    QueueFigures, Span32, UnixMillis,
+};
+
+/// Slots of jobs in one piece.
+const JOBS: usize = 8192;
+/// The same when texts are searched.
+const JOBS_READ: usize = 2048;
+/// Slots of queues in one piece.
+const QUEUES: usize = 512;
+/// Outcomes of jobs that are over in one piece.
+const OUTCOMES: usize = 1024;
+/// Most jobs that a piece tells.
+const MOST_TOLD: usize = 500;
+/// How much of a body is told, and searched.
+const BODY_TOLD: usize = 256;
+/// The same if one job was asked for by its ID.
+const BODY_OF_ONE: usize = 64 * 1024;
+
+/// Cursors from here on are slots of queues.
+const FIRST_QUEUE: u64 = 1 << 40;
+/// Cursors from here on are places among the outcomes, without their last two bits.
+const FIRST_OUTCOME: u64 = 1 << 62;
+
+/// Which jobs a search finds at this node: those in the right state of which this node is to tell.
+pub(crate) struct Sieve<'a> {
+    search: &'a JobSearch<'a>,
+    states: JobStates,
+    /// The queue in which they are. Dead letters are looked for by the one that they come from.
+    queue: Option<QueueId>,
+    reachable: NodeSet,
+    /// A job that is looked for by its ID is not read.
+    text: &'a [u8],
+}
+
+impl Sieve<'_> {
+    /// Whether dead letters or other jobs are looked for, as this one is.
+    fn is_kind(&self, origin: Option<&[u8]>) -> bool {
+        match origin {
+            Some(origin) if self.search.dead => {
+                self.search.queue.as_deref().is_none_or(|queue| queue == origin)
+            }
+            Some(_) => self.search.queue.is_some(),
+            None => !self.search.dead,
+        }
+    }
+}
+
+/// The nodes that can be asked, this one included, and how many members cannot.
+pub(crate) fn nodes_to_ask(store: &Store) -> (Vec<NodeId>, u64) {
+    let able = store.nodes.responsive();
+    let silent = store.nodes.members().without(able).len();
+    (able.iter().chain([NodeIndex::MYSELF]).map(|node| store.nodes.id(node)).collect(), u64::from(silent))
+}
+
+/// The web page asks a node for a piece. Whether the node answers in time is its own care.
+pub(crate) fn ask_piece(store: &mut Store, asked: &AskPiece, out: &mut Effects) {
+    let AskPiece { node, question, cursor, ref search } = *asked;
+    if node == store.nodes.id(NodeIndex::MYSELF) {
+        let piece = Box::new(piece(store, cursor, search.as_ref()));
+        return out.reply(ClientId::NOBODY, Reply::Piece { question, piece });
+    }
+    let Some(node) = store.nodes.responsive().iter().find(|able| store.nodes.id(*able) == node) else {
+        return;
+    };
+    let search = search.as_ref().map(|search| Box::new(search.to_static()));
+    store.nodes.send(node, Outgoing::Other(Box::new(Message::AskPiece { question, cursor, search })), out);
+}
+
+/// ASKPIECE: another node's web page wants to know what this node knows.
+pub(crate) fn ask_piece_message(
+    store: &mut Store,
+    sender: NodeIndex,
+    question: u64,
+    cursor: u64,
+    search: Option<&JobSearch<'_>>,
+    out: &mut Effects,
+) {
+    let piece = Box::new(piece(store, cursor, search));
+    store.nodes.send(sender, Outgoing::Other(Box::new(Message::Piece { question, piece })), out);
+}
+
+fn piece(store: &Store, cursor: u64, search: Option<&JobSearch<'_>>) -> Piece<'static> {
+    match (search, search.and_then(|search| JobId::parse(&search.text).ok())) {
+        (_, Some(id)) => piece_about(store, id),
+        (None, _) if cursor >= FIRST_QUEUE => piece_of_queues(store, cursor - FIRST_QUEUE),
+        (None, _) => piece_of_tallies(store, cursor),
+        (Some(search), _) if cursor >= FIRST_OUTCOME => piece_of_outcomes(store, cursor, search),
+        (Some(search), _) => piece_of_jobs(store, cursor, search),
+    }
+}
+
+/// Queues with what they count themselves.
+fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
+    let first = usize::try_from(first).unwrap_or(usize::MAX);
+    let end = first.saturating_add(QUEUES).min(store.queues.slots());
+    let queues = (first..end).filter_map(|slot| store.queues.slot(slot));
+    Piece {
+        next: if end < store.queues.slots() { FIRST_QUEUE + end as u64 } else { 0 },
+        queues: queues.map(|(id, queue)| global::figures_of(store, id, queue)).collect(),
+        ..Piece::default()
+    }
+}
+
+/// What queues do not count: jobs that wait for a time, and jobs with workers of queues that were idle so long that only
+/// their names are left.
+fn piece_of_tallies(store: &Store, cursor: u64) -> Piece<'static> {
+    let mut tallies: BTreeMap<u32, QueueFigures> = BTreeMap::new();
+    let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
+    let reachable = store.nodes.responsive();
+    let next = store.jobs.scan(cursor, JOBS, |_, job| {
+        let part = part_of(store, job, reachable);
+        let letter = dead_letter_source(store.jobs.extras(job));
+        if (part.is_some() || letter.is_some()) && is_told_here(store, job, part, reachable) {
+            let tally = tallies.entry(job.queue.0).or_default();
+            match part {
+                Some(ActiveJob::Delayed) => tally.delayed += 1,
+                Some(ActiveJob::Retrying) => tally.retrying += 1,
+                Some(ActiveJob::Working) if store.queues.queue(job.queue).is_none() => tally.in_flight += 1,
+                Some(ActiveJob::Working) | None => {}
+            }
+            if let Some(origin) = letter {
+                tally.letters += 1;
+                *dead.entry(origin).or_default() += 1;
+            }
+        }
+        true
+    });
+    let tallies = tallies
+        .into_iter()
+        .map(|(queue, tally)| QueueFigures { name: store.queues.name(QueueId(queue)).into(), ..tally });
+    let dead = dead.into_iter().map(|(origin, dead)| QueueFigures {
+        name: origin.into(),
+        dead,
+        ..QueueFigures::default()
+    });
+    let next = if next == 0 { FIRST_QUEUE } else { next };
+    Piece { next, queues: tallies.chain(dead).collect(), ..Piece::default() }
+}
+
+/// One job, whatever it is here: a copy is told as well.
+fn piece_about(store: &Store, id: JobId) -> Piece<'static> {
+    let job = match (store.jobs.find(&id), store.outcomes.get(&id)) {
+        (_, Some(outcome)) => Some(found_outcome(id, &outcome.extras)),
+        (Some(index), None) if store.jobs[index].queue != QueueId::NONE => {
+            let job = &store.jobs[index];
+            let part = part_of(store, job, store.nodes.responsive());
+            let mut found = found(store, time_of(job, part, store.rt.now), job);
+            let body = job.body.bytes();
+            found.job.body = BodyArg::Owned(body[..body.len().min(BODY_OF_ONE)].to_vec());
+            found.job.nodes = job.holders().iter().map(|node| store.nodes.id(node)).collect();
+            Some(found)
+        }
+        _ => None,
+    };
+    Piece { matches: u64::from(job.is_some()), jobs: job.into_iter().collect(), ..Piece::default() }
+}
+
+/// Jobs that are not over, and that are looked for.
+fn piece_of_jobs(store: &Store, cursor: u64, search: &JobSearch<'_>) -> Piece<'static> {
+    // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
+    let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
+    let any_queue = JobSearch { queue: None, ..search.clone() };
+    let sieve = sieve(store, if prefix.is_some() { &any_queue } else { search });
+    let queue_of =
+        |job: &Job| dead_letter_source(store.jobs.extras(job)).unwrap_or(store.queues.name(job.queue));
+    let slots = if search.text.is_empty() { JOBS } else { JOBS_READ };
+    let mut matches = 0;
+    let mut told: Vec<(Place, JobIndex)> = Vec::new();
+    let next = store.jobs.scan(cursor, slots, |index, job| {
+        if let Some(time) = sift(store, &sieve, job)
+            && prefix.is_none_or(|prefix| queue_of(job).starts_with(prefix))
+        {
+            matches += 1;
+            let place = (time.0, job.id);
+            if search.tells(place) {
+                told.push((place, index));
+            }
+        }
+        true
+    });
+    keep_first(&mut told, search);
+    let next = if next == 0 && sieve.states.admits_done() { FIRST_OUTCOME } else { next };
+    let jobs = told.into_iter().map(|((at, _), index)| found(store, Ctime(at), &store.jobs[index]));
+    Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
+}
+
+/// Completion records. One that does not name its queue is found only by a search of all queues.
+fn piece_of_outcomes(store: &Store, cursor: u64, search: &JobSearch<'_>) -> Piece<'static> {
+    let mut told = Vec::new();
+    let (mut matches, mut next) = (0, 0);
+    for (seen, (place, id, outcome)) in store.outcomes.from(cursor << 2).enumerate() {
+        if seen >= OUTCOMES {
+            next = FIRST_OUTCOME | place >> 2;
+            break;
+        }
+        if !outcome.is_of_job()
+            || search.queue.as_deref().is_some_and(|wanted| !ended_in(&outcome.extras, wanted))
+            || (!search.text.is_empty() && !contains(outcome.extras.bytes(), &search.text))
+        {
+            continue;
+        }
+        matches += 1;
+        let place = (end_of(&outcome.extras).0, id);
+        if search.tells(place) {
+            told.push((place, &outcome.extras));
+        }
+    }
+    keep_first(&mut told, search);
+    let jobs = told.into_iter().map(|((_, id), extras)| found_outcome(id, extras));
+    Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
+}
+
+/// What an active job waits for. Only its creator has it down as delayed; while that node is away, its copies are.
+fn part_of(store: &Store, job: &Job, reachable: NodeSet) -> Option<ActiveJob> {
+    let part = active_part(job);
+    let is_early = job.state() == JobState::Active
+        && !job.delay.is_zero()
+        && job.end_of_delay(store.rt.now) > store.rt.now;
+    if part.is_some() || !is_early {
+        return part;
+    }
+    let others = job.holders().intersection(reachable);
+    let known = others.iter().chain([NodeIndex::MYSELF]);
+    let has_creator = known.into_iter().any(|node| job.id.is_from(&store.nodes.id(node)));
+    (!has_creator).then_some(ActiveJob::Delayed)
+}
+
+/// Whether this node tells of a job that others may know as well. Those that have it in their queue, or gave it to a worker,
+/// do so; while nobody has, the first of those that can be asked.
+fn is_told_here(store: &Store, job: &Job, part: Option<ActiveJob>, reachable: NodeSet) -> bool {
+    match (job.state(), part) {
+        (JobState::Queued | JobState::WaitReplication, _) | (_, Some(ActiveJob::Working)) => true,
+        (JobState::Active, Some(ActiveJob::Delayed)) if !job.flags.contains(JobFlags::ANNOUNCED) => true,
+        (JobState::Active, Some(_)) => !job.is_shared() || store.acts_for_holders(job, reachable),
+        (JobState::Active, None) | (JobState::Acked, _) => false,
+    }
+}
+
+fn has_text(store: &Store, job: &Job, text: &[u8]) -> bool {
+    if text.is_empty() {
+        return true;
+    }
+    let extras = store.jobs.extras(job);
+    if let Some(equals) = text.iter().position(|byte| *byte == b'=') {
+        let mut attributes = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default());
+        let (wanted, start) = (&text[..equals], &text[equals + 1..]);
+        if attributes.any(|(name, value)| name.eq_ignore_ascii_case(wanted) && value.starts_with(start)) {
+            return true;
+        }
+    }
+    contains(extras.bytes(), text) || contains(start_of(job.body.bytes()), text)
+}
+
+fn found(store: &Store, at: Ctime, job: &Job) -> FoundJob<'static> {
+    let part = part_of(store, job, store.nodes.responsive());
+    let mut extras = store.jobs.extras(job).to_static();
+    extras.remove(RESULT);
+    let image = JobImage {
+        state: part.map_or(job.state() as u8, |part| part as u8),
+        replicate: u16::from(job.replicate),
+        expires_at: job.expires_at,
+        ctime: job.ctime,
+        delay: job.delay,
+        retry: job.retry,
+        nacks: job.nacks,
+        additional_deliveries: job.additional_deliveries,
+        queue: store.queues.name(job.queue).to_vec().into(),
+        body: BodyArg::Owned(start_of(job.body.bytes()).to_vec()),
+        extras,
+        ..nothing_but(job.id)
+    };
+    FoundJob { at, size: job.body.len() as u64, job: image }
+}
+
+/// What a search needs to know of this node.
+pub(crate) fn sieve<'a>(store: &Store, search: &'a JobSearch<'a>) -> Sieve<'a> {
+    let queue = search.queue.as_deref().filter(|_| !search.dead);
+    Sieve {
+        search,
+        states: JobStates::from_bits(search.states),
+        queue: queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE)),
+        reachable: store.nodes.responsive(),
+        text: if JobId::parse(&search.text).is_ok() { b"" } else { &search.text },
+    }
+}
+
+/// The time by which the job is sorted; `None` if it is not looked for.
+pub(crate) fn sift(store: &Store, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime> {
+    if sieve.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
+        return None;
+    }
+    let part = part_of(store, job, sieve.reachable);
+    let is_found = sieve.states.admits(job.state(), part)
+        && sieve.is_kind(dead_letter_source(store.jobs.extras(job)))
+        && is_told_here(store, job, part, sieve.reachable)
+        && has_text(store, job, sieve.text);
+    is_found.then(|| time_of(job, part, store.rt.now))
+}
+
+/// A job that is over.
+fn found_outcome(id: JobId, extras: &Extras<'_>) -> FoundJob<'static> {
+    FoundJob { at: end_of(extras), size: 0, job: JobImage { extras: extras.to_static(), ..nothing_but(id) } }
+}
+
+/// Whether a completion record is of this queue, or of one that `prefix*` selects.
+fn ended_in(record: &Extras<'_>, wanted: &[u8]) -> bool {
+    let Some(queue) = record.get(ENDED_IN) else { return false };
+    wanted.strip_suffix(b"*").map_or(queue == wanted, |prefix| queue.starts_with(prefix))
+}
+
+/// When a job ended that has left these.
+fn end_of(extras: &Extras<'_>) -> Ctime {
+    Ctime::at(UnixMillis(extras.number(ENDED_AT).unwrap_or_default()))
+}
+
+/// An image in which nothing is known but the ID.
+fn nothing_but(id: JobId) -> JobImage<'static> {
+    JobImage {
+        id,
+        state: JobState::Acked as u8,
+        flags: 0,
+        replicate: 0,
+        expires_at: UnixMillis(0),
+        ctime: Ctime(0),
+        delay: Span32::ZERO,
+        retry: Span32::ZERO,
+        nacks: 0,
+        additional_deliveries: 0,
+        queue: Vec::new().into(),
+        body: BodyArg::Owned(Vec::new()),
+        nodes: Vec::new().into(),
+        extras: Extras::NONE,
+    }
+}
+
+/// By what a job is sorted: what operators want to see first.
+fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ctime {
+    match part {
+        // Holders that leave it to another one to queue the job wait a little longer themselves.
+        Some(ActiveJob::Delayed) => Ctime::at(job.end_of_delay(now)),
+        Some(ActiveJob::Retrying) => {
+            Ctime::at(pause_left(job, now).map_or(job.requeue_at, |left| now + left))
+        }
+        Some(ActiveJob::Working) if !job.requeue_at.is_never() => Ctime::at(job.requeue_at),
+        // As queues have them.
+        _ => job.ctime,
+    }
+}
+
+/// Leaves the first ones, in their order, and no more than are wanted.
+fn keep_first<T>(told: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
+    let most = (search.most as usize).min(MOST_TOLD);
+    let order =
+        |(a, _): &(Place, T), (b, _): &(Place, T)| if search.latest_first { b.cmp(a) } else { a.cmp(b) };
+    if told.len() > most {
+        told.select_nth_unstable_by(most, order);
+        told.truncate(most);
+    }
+    told.sort_unstable_by(order);
+}
+
+fn start_of(body: &[u8]) -> &[u8] {
+    &body[..body.len().min(BODY_TOLD)]
+}
+
+/// Whether `text` stands somewhere in `bytes`, in any case of ASCII letters.
+fn contains(bytes: &[u8], text: &[u8]) -> bool {
+    let [first, ..] = text else { return true };
+    let (lower, upper) = (first.to_ascii_lowercase(), first.to_ascii_uppercase());
+    let mut starts = bytes.windows(text.len());
+    starts.any(|part| (part[0] == lower || part[0] == upper) && part.eq_ignore_ascii_case(text))
+}

@@ -1,0 +1,68 @@
+//! Looking without touching: SHOW, QLEN, QPEEK, QSTAT.
+
+use crate::engine::api::effect::Effects;
+use crate::engine::api::reply::{QueueDetails, Reply};
+use crate::engine::api::request::With;
+use crate::engine::api::request::states::JobState;
+use crate::engine::store::Store;
+use crate::engine::store::job::Job;
+use crate::types::{JobId, Millis, NodeSet};
+
+/// SHOW. Who has the job, those know who know the connections.
+pub(crate) fn show_with_worker(store: &Store, id: Option<JobId>) -> Reply {
+    match store.show(id) {
+        Reply::Job(job) => Reply::JobAndWorker(job),
+        other => other,
+    }
+}
+
+pub(crate) fn queue_len(store: &Store, name: &[u8]) -> Reply {
+    Reply::Int(store.queues.find_queue(name).map_or(0, |(_, queue)| queue.len() as i64))
+}
+
+pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) -> Reply {
+    let mark = out.rows_mark();
+    if let Some((_, queue)) = store.queues.find_queue(name) {
+        let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+        let mut show = |index| {
+            let job: &Job = &store.jobs[index];
+            debug_assert_eq!(job.state(), JobState::Queued);
+            let counters = (job.nacks, job.additional_deliveries);
+            out.add_row(job.id, name, &job.body, counters, store.jobs.extras(job));
+        };
+        if count >= 0 {
+            queue.iter(&store.jobs).take(wanted).for_each(&mut show);
+        } else {
+            queue.iter_rev(&store.jobs).take(wanted).for_each(&mut show);
+        }
+    }
+    Reply::Jobs { rows: out.rows_since(mark), with: With::default() }
+}
+
+pub(crate) fn queue_stat(store: &Store, name: &[u8]) -> Reply {
+    let Some((id, queue)) = store.queues.find_queue(name) else { return Reply::NoSuchQueue };
+    let traffic = queue.traffic.as_ref();
+    let import_rate = traffic.map_or(0, |traffic| traffic.import_rate(store.rt.now));
+    let import_from = traffic.map_or(NodeSet::EMPTY, |traffic| traffic.provider_set(store.rt.now));
+    // Who was forgotten meanwhile may have no row any more.
+    let import_from = store.node_ids(import_from.intersection(store.nodes.members()));
+    Reply::Queue(Box::new(QueueDetails {
+        name: name.into(),
+        len: queue.len() as u64,
+        age: store.rt.now.since(queue.created),
+        idle: store.rt.now.since(queue.last_access),
+        blocked: u64::from(queue.line.len()),
+        import_from,
+        import_rate,
+        jobs_in: queue.jobs_in,
+        jobs_out: queue.jobs_out,
+        pause: queue.policy.pause,
+        oldest: store.oldest_in(queue).map_or(Millis(0), |created| store.rt.now.since(created)),
+        in_flight: u64::from(store.queues.in_flight(id)),
+        ended: queue.ended(),
+        comings: queue.comings(),
+        moved: queue.moved(),
+        held_by: queue.held_by(),
+        groups: queue.holdups().groups,
+    }))
+}

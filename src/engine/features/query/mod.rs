@@ -1,0 +1,6 @@
+//! Commands that only read.
+
+pub(crate) mod dashboard;
+pub(crate) mod global;
+pub(crate) mod inspect;
+pub(crate) mod scan;

@@ -1,0 +1,130 @@
+//! QSCAN and JSCAN: walking over everything in pieces, without keeping state between them.
+//!
+//! The cursor is a slot number. Slots do not move, so whatever lives throughout an iteration is returned exactly
+//! once; a cursor from nowhere at worst skips some.
+
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::states::ActiveJob;
+use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::phase::Phase;
+use crate::engine::store::queue::Queue;
+use crate::types::UnixMillis;
+
+/// How many slots are visited for each element asked for.
+const SLOTS_PER_ELEMENT: usize = 10;
+
+/// How far one call goes.
+struct Extent {
+    elements: usize,
+    slots: usize,
+}
+
+impl ScanBudget {
+    fn extent(self) -> Extent {
+        match self {
+            ScanBudget::Count(count @ 1..) => {
+                let elements = usize::try_from(count).unwrap_or(usize::MAX);
+                Extent { elements, slots: elements.saturating_mul(SLOTS_PER_ELEMENT) }
+            }
+            ScanBudget::Count(0) => Extent { elements: 1, slots: 1 },
+            ScanBudget::Count(_) | ScanBudget::BusyLoop => Extent { elements: usize::MAX, slots: usize::MAX },
+        }
+    }
+}
+
+pub(crate) fn scan_queues(store: &Store, request: &QScan) -> Reply {
+    let extent = request.budget.extent();
+    let start = usize::try_from(request.cursor).unwrap_or(usize::MAX);
+    let end = start.saturating_add(extent.slots).min(store.queues.slots());
+    let mut queues = Vec::new();
+    let mut next = end;
+    for slot in start..end {
+        if let Some((name, queue)) = store.queues.slot(slot)
+            && admits(request, queue, store.rt.now)
+        {
+            queues.push(store.queues.name(name).into());
+            if queues.len() >= extent.elements {
+                next = slot + 1;
+                break;
+            }
+        }
+    }
+    let cursor = if next >= store.queues.slots() { 0 } else { next as u64 };
+    Reply::QueueScan { cursor, queues }
+}
+
+pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>) -> Reply {
+    let extent = request.budget.extent();
+    // A queue that this node has never heard of has no jobs here.
+    let queue = request.queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE));
+    let admits = |job: &Job| {
+        job.queue != QueueId::NONE
+            && queue.is_none_or(|queue| queue == job.queue)
+            && request.states.admits(job.state(), active_part(job))
+            && request.filter.as_ref().is_none_or(|filter| filter.admits(store.jobs.extras(job)))
+    };
+    let mut ids = Vec::new();
+    let mut jobs = Vec::new();
+    let mut cursor = store.jobs.scan(request.cursor, extent.slots, |_, job| {
+        if admits(job) {
+            match request.reply {
+                JScanReply::Id => ids.push(job.id),
+                JScanReply::All => jobs.push(store.job_details(job)),
+            }
+        }
+        ids.len() + jobs.len() < extent.elements
+    });
+    // What jobs have left that are over comes after the jobs. It does not tell the queue.
+    if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
+        let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
+        for (place, id, outcome) in store.outcomes.from(from).filter(|(.., outcome)| outcome.is_of_job()) {
+            if ids.len() + jobs.len() >= extent.elements {
+                cursor = OUTCOMES | place >> 2;
+                break;
+            }
+            match request.reply {
+                JScanReply::Id => ids.push(id),
+                JScanReply::All => jobs.push(store.outcome_details(id, outcome)),
+            }
+        }
+    }
+    match request.reply {
+        JScanReply::Id => Reply::JobScan { cursor, jobs: ids },
+        JScanReply::All => Reply::JobScanAll { cursor, jobs },
+    }
+}
+
+/// Cursors of JSCAN from here on are places among the outcomes of jobs that are over, without their last two bits.
+const OUTCOMES: u64 = 1 << 62;
+
+/// What an active job waits for, if this node knows it. A copy of a job that another node takes care of waits for nothing.
+pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
+    let is_delayed = !job.delay.is_zero() && !job.flags.contains(JobFlags::ANNOUNCED);
+    match job.phase {
+        Phase::Leased => Some(ActiveJob::Working),
+        Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
+            Some(ActiveJob::Delayed)
+        }
+        Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Some(ActiveJob::Retrying),
+        Phase::Replicating
+        | Phase::Queued
+        | Phase::Ended
+        | Phase::Standby
+        | Phase::Delayed
+        | Phase::Prepared
+        | Phase::AwaitingFanOut
+        | Phase::Reserved => None,
+    }
+}
+
+fn admits(request: &QScan, queue: &Queue, now: UnixMillis) -> bool {
+    let len = i64::try_from(queue.len()).unwrap_or(i64::MAX);
+    let rate = queue.traffic.as_ref().map_or(0, |traffic| traffic.import_rate(now));
+    let rate = i64::try_from(rate).unwrap_or(i64::MAX);
+    request.min_len.is_none_or(|min| len >= min)
+        && request.max_len.is_none_or(|max| len <= max)
+        && request.import_rate.is_none_or(|min| rate >= min)
+}

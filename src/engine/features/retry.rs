@@ -1,0 +1,159 @@
+//! Failed deliveries: a worker gives a job back, or says nothing until its lease is over.
+//!
+//! The job is tried again, after a backoff that grows. It becomes a dead letter when it has had its deliveries, when a worker
+//! says that it cannot be done, or when its time to live would end before the next attempt.
+
+use rand::Rng as _;
+
+use super::dead_letter::{self, Death};
+use crate::engine::api::effect::Effects;
+use crate::engine::api::policy::values::Backoff;
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::Failure;
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::details::job_ids;
+use crate::engine::store::lifecycle::Cause;
+use crate::engine::store::phase::Phase;
+use crate::types::{ArgList, ExpBackoff, Millis};
+
+/// How often a job is tried, and how long it waits in between.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RetryRules {
+    /// Zero is no limit.
+    pub(crate) max_deliveries: u32,
+    backoff: Backoff,
+}
+
+/// NACK: how many of the jobs were given back.
+pub(crate) fn nack_jobs(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    ids: ArgList<'_>,
+    failure: Failure<'_>,
+    out: &mut Effects,
+) -> Reply {
+    let mut count = 0;
+    for id in job_ids(ids) {
+        count += i64::from(
+            store.jobs.find(&id).is_some_and(|index| give_back(store, replicator, index, failure, out)),
+        );
+    }
+    Reply::Int(count)
+}
+
+pub(crate) fn give_back(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    failure: Failure<'_>,
+    out: &mut Effects,
+) -> bool {
+    let is_possible = match store.jobs[index].phase {
+        Phase::Leased | Phase::Standby | Phase::Delayed => true,
+        // Whoever knows that a job cannot be done may say so late.
+        Phase::Queued | Phase::BackingOff | Phase::Suspended | Phase::HandingOff | Phase::Reserved => {
+            failure.dead
+        }
+        Phase::Replicating | Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => false,
+    };
+    if !is_possible {
+        return false;
+    }
+    if let Some(error) = failure.reason {
+        store.record_error(index, error, out);
+    }
+    let name = store.jobs[index].queue;
+    // The name must outlive this job, which may be the last one that refers to it.
+    store.queues.retain(name);
+    let given_back = failure.dead && dead_letter::dead_letter(store, replicator, index, Death::Rejected, out)
+        || {
+            store.take_out_of_queue(index);
+            try_again_later(store, replicator, index, Cause::Nack, failure.delay, out)
+        };
+    if given_back {
+        store.queues.open(name, store.rt.now).count_nack();
+    }
+    store.queues.release(name);
+    given_back
+}
+
+/// The lease of a worker of this node is over, and the job is not done.
+pub(super) fn lease_ran_out(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) {
+    store.queues.open(store.jobs[index].queue, store.rt.now).count_time_out();
+    try_again_later(store, replicator, index, Cause::Timer, None, out);
+}
+
+pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
+    let policy = store.policy(store.jobs[index].queue);
+    RetryRules { max_deliveries: policy.max_deliveries, backoff: policy.backoff }
+}
+
+/// One more delivery has failed. `wish` is the delay that the worker asks for. False if the job cannot be delivered again.
+fn try_again_later(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    cause: Cause,
+    wish: Option<Millis>,
+    out: &mut Effects,
+) -> bool {
+    let (failures, rules) = (store.failures(index).saturating_add(1), retry_rules(store, index));
+    if rules.max_deliveries > 0
+        && failures >= rules.max_deliveries
+        && dead_letter::dead_letter(store, replicator, index, Death::MaxDeliveries, out)
+    {
+        return true;
+    }
+    let delay = wish.unwrap_or_else(|| backoff_after(store, index, rules.backoff, cause, failures));
+    // Without any of these the job has RC1's rules, by which it expires.
+    let is_configured = rules.max_deliveries > 0 || rules.backoff != Backoff::Default || wish.is_some();
+    if is_configured
+        && store.rt.now + delay >= store.jobs[index].expires_at
+        && dead_letter::dead_letter(store, replicator, index, Death::OutOfTime, out)
+    {
+        return true;
+    }
+    if cause == Cause::Timer {
+        store.record_timeout(index, out);
+    }
+    if delay > Millis(0) {
+        store.hold_back(index, cause, delay, out)
+    } else if cause == Cause::Timer && store.policy(store.jobs[index].queue).pause.input {
+        store.suspend(index, cause);
+        true
+    } else {
+        store.queue(index, cause, out)
+    }
+}
+
+/// How long a job waits after so many failures.
+///
+/// If its queue says nothing about it, the first NACK brings it back to the head of its queue at once, since the next worker
+/// may well do it. A job that fails again and again would keep the others from being done: so it waits for a second, then
+/// twice as long each time, up to its retry time. A worker that died has kept the job for its retry time already.
+fn backoff_after(
+    store: &mut Store,
+    index: JobIndex,
+    backoff: Backoff,
+    cause: Cause,
+    failures: u32,
+) -> Millis {
+    let job = &store.jobs[index];
+    match backoff {
+        Backoff::Default if cause != Cause::Nack || job.nacks == 0 => Millis(0),
+        Backoff::Default => ExpBackoff::new(Millis(1000), job.retry.millis()).delay(job.nacks - 1),
+        Backoff::From { first, longest } => {
+            let pause = ExpBackoff::new(first.millis(), longest.millis()).delay(failures - 1).0;
+            // Jobs that failed together must not come back together: up to a tenth more or less.
+            let spread = pause / 5;
+            Millis(pause - spread / 2 + store.rt.rng.next_u64() % (spread + 1))
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! CRON: schedules are set, shown, paused and removed, or run out of turn.
+
+use super::{COPIES_TIME, Schedules};
+use crate::engine::admission::unique::Searches;
+use crate::engine::admission::{add, admit};
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply, ScheduleDetails};
+use crate::engine::api::request::AddUnique;
+use crate::engine::api::schedule::CronRequest;
+use crate::engine::api::schedule::definition::Schedule;
+use crate::engine::features::schedules;
+use crate::engine::replication::Replicator;
+use crate::engine::store::Store;
+use crate::engine::store::policy::map::SCHEDULE_FIELDS;
+use crate::types::Extras;
+use crate::types::extras::LAST_ERROR;
+
+impl Schedules {
+    /// All schedules, by name.
+    pub(crate) fn schedules(&self, store: &Store) -> Vec<ScheduleDetails> {
+        let names = store.queues.policies.schedules();
+        names.iter().filter_map(|name| self.schedule_details(store, name)).collect()
+    }
+
+    /// CRON.
+    pub(crate) fn cron(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        client: ClientId,
+        request: &CronRequest<'_>,
+        out: &mut Effects,
+    ) {
+        let reply = match request {
+            CronRequest::Set { name, schedule } => self.set_schedule(store, name, schedule, out),
+            CronRequest::Run { name } => {
+                return run_schedule_now(store, replicator, searches, client, name, out);
+            }
+            CronRequest::List => Reply::Schedules(self.schedules(store)),
+            CronRequest::Get { name } => match self.schedule_details(store, name) {
+                Some(details) => Reply::Schedule(Box::new(details)),
+                None => Reply::NoSuchJob,
+            },
+            CronRequest::Del { name } => {
+                let existed = schedules::known_schedule(store, name).is_some();
+                if existed {
+                    let values = SCHEDULE_FIELDS.map(|field| (field.into(), None));
+                    self.update_schedule(store, name, values.into(), out);
+                    store.store_policies(out);
+                }
+                Reply::Int(i64::from(existed))
+            }
+            CronRequest::Pause { name } => self.set_schedule_state(store, name, b"paused", out),
+            CronRequest::Resume { name } => self.set_schedule_state(store, name, b"active", out),
+        };
+        out.reply(client, reply);
+    }
+
+    /// Setting the same once more changes nothing: programs may do so whenever they start.
+    fn set_schedule(
+        &mut self,
+        store: &mut Store,
+        name: &[u8],
+        schedule: &Schedule,
+        out: &mut Effects,
+    ) -> Reply {
+        if let Err(refusal) = admit::validate(store, &schedule.job(COPIES_TIME)) {
+            return Reply::Refused(refusal);
+        }
+        if schedules::known_schedule(store, name).is_none_or(|known| known.schedule != *schedule) {
+            if !store.queues.policies.has_room_for(name.len() + schedule.bytes().len()) {
+                return Reply::Refused(Refusal::PoliciesFull);
+            }
+            let [says, ..] = SCHEDULE_FIELDS;
+            self.update_schedule(store, name, vec![(says.into(), Some(schedule.bytes().into()))], out);
+        }
+        store.store_policies(out);
+        Reply::Ok
+    }
+
+    fn set_schedule_state(
+        &mut self,
+        store: &mut Store,
+        name: &[u8],
+        state: &[u8],
+        out: &mut Effects,
+    ) -> Reply {
+        let Some(known) = schedules::known_schedule(store, name) else {
+            return Reply::Refused(Refusal::NoSchedule);
+        };
+        if known.is_paused != (state == b"paused") {
+            let [_, field, _] = SCHEDULE_FIELDS;
+            self.update_schedule(store, name, vec![(field.into(), Some(state.into()))], out);
+        }
+        store.store_policies(out);
+        Reply::Ok
+    }
+
+    fn schedule_details(&self, store: &Store, name: &[u8]) -> Option<ScheduleDetails> {
+        let known = schedules::known_schedule(store, name)?;
+        let timing = known.schedule.timing();
+        let date = |time| timing.as_ref().map(|timing| timing.text_of(time));
+        let next =
+            timing.as_ref().filter(|_| !known.is_paused).and_then(|timing| timing.after(known.settled));
+        Some(ScheduleDetails {
+            name: name.into(),
+            is_paused: known.is_paused,
+            next: next.and_then(date),
+            last: known.last.and_then(|(time, _)| date(time)),
+            last_job: known.last.map(|(_, job)| job),
+            schedule: self
+                .plans
+                .get(name)
+                .and_then(|plan| with_error(&known.schedule, plan.refusal?))
+                .unwrap_or(known.schedule),
+        })
+    }
+}
+
+fn run_schedule_now(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    searches: &mut Searches,
+    client: ClientId,
+    name: &[u8],
+    out: &mut Effects,
+) {
+    let Some(known) = schedules::known_schedule(store, name) else {
+        return out.reply(client, Reply::Refused(Refusal::NoSchedule));
+    };
+    let job = known.schedule.job(COPIES_TIME);
+    match known.schedule.unique() {
+        Some(unique) => searches.add_unique(store, replicator, Some(client), AddUnique { job, unique }, out),
+        None => add::add_job(store, replicator, client, job, out),
+    }
+}
+
+/// A schedule as CRON GET shows it while its job is refused: with the field `last-error`.
+fn with_error(schedule: &Schedule, why: Refusal) -> Option<Schedule> {
+    Schedule::read(Extras::parse(schedule.bytes())?.with(LAST_ERROR, why.reason().as_bytes()).bytes())
+}

@@ -1,0 +1,287 @@
+//! Schedules: jobs that are added at certain times (CRON). Each time has one job, however many nodes there are.
+//!
+//! A schedule is three values in the map of policies, which all nodes have: what it says, whether it is paused, and the last
+//! time that had its job. So each node knows which time is next. The first node in the order of the schedule's name adds the job
+//! and tells the others; they look after it only if they do not hear of it.
+//!
+//! The job has a key that follows from schedule and time. So two nodes that both add it, because neither hears of the other or a
+//! clock is late, find or make the same job.
+
+pub(crate) mod commands;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::engine::admission::unique::Searches;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::{AddUnique, OnceAdded, Unique};
+use crate::engine::api::schedule::definition::{Missed, Schedule};
+use crate::engine::api::schedule::timing::Timing;
+use crate::engine::cluster::placement::PlaceName;
+use crate::engine::replication::Replicator;
+use crate::engine::store::Store;
+use crate::engine::store::policy::FieldValue;
+use crate::engine::store::policy::map::SCHEDULE_FIELDS;
+use crate::types::extras::set_attribute;
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How long the copies of a job may take. Then it is tried again.
+pub(super) const COPIES_TIME: Millis = Millis(5000);
+/// How often a node looks again at a time that has no job yet, though it should.
+const LOOK_AGAIN: Millis = Millis(500);
+/// How late a time may get its job that counts as missed only then.
+const IN_TIME: Millis = Millis(60_000);
+/// For how long a job keeps its time to itself beyond the next two times: longer than nodes need to hear of it.
+const REMEMBERED: Millis = Millis(600_000);
+
+/// What this node is to do for one schedule.
+#[derive(Debug)]
+struct Plan {
+    timing: Timing,
+    missed: Missed,
+    /// The first time that has no job yet.
+    due: Option<UnixMillis>,
+    /// When this node noticed that it had come.
+    noticed: Option<UnixMillis>,
+    look_at: UnixMillis,
+    /// Why the job for that time was refused last.
+    refusal: Option<Refusal>,
+}
+
+/// The schedules that are not paused.
+#[derive(Debug, Default)]
+pub(crate) struct Schedules {
+    plans: BTreeMap<Box<[u8]>, Plan>,
+    times: BTreeSet<(UnixMillis, Box<[u8]>)>,
+    /// How many jobs this node added for schedules since its start.
+    added: u64,
+    /// How often such a job was refused.
+    refused: u64,
+}
+
+impl Schedules {
+    /// When the next schedule must be looked at.
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.times.first().map(|(at, _)| *at)
+    }
+
+    fn look_at(&mut self, name: &[u8], at: UnixMillis) {
+        let Some(plan) = self.plans.get_mut(name) else { return };
+        let old = std::mem::replace(&mut plan.look_at, at);
+        self.times.remove(&(old, name.into()));
+        if !at.is_never() {
+            self.times.insert((at, name.into()));
+        }
+    }
+}
+
+/// What is known of a schedule, in whatever state.
+struct Known {
+    schedule: Schedule,
+    is_paused: bool,
+    /// Times up to here are settled: it did not exist, was paused, or has run.
+    settled: UnixMillis,
+    /// Times up to here have had their job, or were skipped.
+    done_until: UnixMillis,
+    /// The last time that had a job, and the job.
+    last: Option<(UnixMillis, JobId)>,
+}
+
+impl Schedules {
+    /// How many schedules there are that are not paused.
+    pub(crate) fn active_schedules(&self) -> usize {
+        self.plans.len()
+    }
+
+    /// How many jobs this node has added for schedules since its start.
+    pub(crate) fn scheduled_jobs(&self) -> u64 {
+        self.added
+    }
+
+    /// Something about a schedule has changed, here or elsewhere.
+    pub(crate) fn schedule_changed(&mut self, store: &mut Store, name: &[u8]) {
+        self.look_at(name, UnixMillis::NEVER);
+        self.plans.remove(name);
+        let Some(known) = known_schedule(store, name).filter(|known| !known.is_paused) else { return };
+        let Some(timing) = known.schedule.timing() else { return };
+        let (due, missed) = (timing.after(known.settled), known.schedule.missed());
+        let plan = Plan { timing, missed, due, noticed: None, look_at: UnixMillis::NEVER, refusal: None };
+        self.plans.insert(name.into(), plan);
+        if let Some(due) = due {
+            self.plan_schedule(store, name, due);
+        }
+    }
+
+    /// Takes up all schedules of the map.
+    pub(crate) fn load_schedules(&mut self, store: &mut Store) {
+        *self = Schedules { added: self.added, refused: self.refused, ..Schedules::default() };
+        for name in store.queues.policies.schedules() {
+            self.schedule_changed(store, &name);
+        }
+    }
+
+    fn plan_schedule(&mut self, store: &mut Store, name: &[u8], at: UnixMillis) {
+        self.look_at(name, at);
+        store.rt.work_by(at);
+    }
+
+    /// The time of some schedules has come.
+    pub(crate) fn run_schedules(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        out: &mut Effects,
+    ) {
+        const SCHEDULES_PER_ADVANCE: usize = 100;
+        for _ in 0..SCHEDULES_PER_ADVANCE {
+            match self.times.first() {
+                Some((at, name)) if *at <= store.rt.now => {
+                    let name = name.clone();
+                    self.attend_to_schedule(store, replicator, searches, &name, out);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    fn attend_to_schedule(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        name: &[u8],
+        out: &mut Effects,
+    ) {
+        let patience = patience_with(store, name);
+        let (now, timeout) = (store.rt.now, store.rt.settings.node_timeout);
+        let plan = self.plans.get_mut(name).expect("only schedules with a plan have a time");
+        let Some(due) = plan.due else { return self.look_at(name, UnixMillis::NEVER) };
+        let noticed = *plan.noticed.get_or_insert(now);
+        // A node that was away hears first what the others did meanwhile.
+        let was_away = noticed.since(due) > timeout && !store.nodes.is_alone();
+        let acts_at = noticed + if was_away { patience.max(timeout) } else { patience };
+        if acts_at > now {
+            return self.plan_schedule(store, name, acts_at.min(now + LOOK_AGAIN));
+        }
+        let last = plan.timing.last_until(due, now);
+        if plan.missed == Missed::Skip && now.since(last) > IN_TIME.max(Millis(4 * timeout.0)) {
+            return self.schedule_ran(store, name, last, None, out);
+        }
+        let time = if plan.missed == Missed::All { due } else { last };
+        self.plan_schedule(store, name, now + COPIES_TIME + LOOK_AGAIN);
+        self.add_for_schedule(store, replicator, searches, name, time, out);
+    }
+
+    /// Adds the job for one time of a schedule, unless it is there.
+    fn add_for_schedule(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        name: &[u8],
+        time: UnixMillis,
+        out: &mut Effects,
+    ) {
+        let Some(Known { schedule, .. }) = known_schedule(store, name) else { return };
+        let Some(Plan { timing, .. }) = self.plans.get(name) else { return };
+        let mut job = schedule.job(COPIES_TIME);
+        let date = timing.text_of(time);
+        // If there are too many attributes, those of the schedule count more.
+        set_attribute(&mut job.extras, b"schedule", name);
+        set_attribute(&mut job.extras, b"due", date.as_bytes());
+        let pause = timing.after(time).map_or(Millis(0), |next| next.since(time));
+        let unique = schedule.unique().unwrap_or_else(|| Unique {
+            key: [name, b" ", date.as_bytes()].concat().into(),
+            window: Some(Millis(2 * pause.0 + REMEMBERED.0)),
+            is_cause: true,
+            ..Unique::default()
+        });
+        let once_added = Some(OnceAdded::ScheduleRan { schedule: name.into(), time });
+        searches.add_unique(
+            store,
+            replicator,
+            None,
+            AddUnique { job, unique: Unique { once_added, ..unique } },
+            out,
+        );
+    }
+
+    /// A time of a schedule has its job, or was skipped: all nodes hear of it.
+    pub(crate) fn schedule_ran(
+        &mut self,
+        store: &mut Store,
+        name: &[u8],
+        time: UnixMillis,
+        job: Option<JobId>,
+        out: &mut Effects,
+    ) {
+        let Some(known) = known_schedule(store, name) else { return };
+        if known.done_until >= time {
+            return self.schedule_changed(store, name);
+        }
+        self.added += u64::from(job.is_some());
+        let last = job.map(|job| (time, job)).or(known.last);
+        let last = last.map_or_else(String::new, |(time, job)| format!(" {} {job}", time.0));
+        let run = format!("{}{last}", time.0);
+        let [_, _, field] = SCHEDULE_FIELDS;
+        self.update_schedule(store, name, vec![(field.into(), Some(run.into_bytes().into()))], out);
+    }
+
+    /// Sets or deletes fields of a schedule in the whole cluster, and plans its next run.
+    fn update_schedule(
+        &mut self,
+        store: &mut Store,
+        name: &[u8],
+        values: Vec<FieldValue>,
+        out: &mut Effects,
+    ) {
+        store.change_schedule(name, values, out);
+        self.schedule_changed(store, name);
+    }
+
+    /// How often the job of a schedule was refused on this node since its start.
+    pub(crate) fn refused_scheduled_jobs(&self) -> u64 {
+        self.refused
+    }
+
+    /// The job of a schedule was refused. It is tried again until it is added.
+    pub(crate) fn schedule_failed(&mut self, name: &[u8], why: Refusal) {
+        self.refused += 1;
+        if self.plans.get_mut(name).is_some_and(|plan| plan.refusal.replace(why) != Some(why)) {
+            tracing::warn!(schedule = %name.escape_ascii(), reason = why.reason(), "the job of a schedule was refused");
+        }
+    }
+}
+
+fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
+    let [says, state, run] = SCHEDULE_FIELDS.map(|field| store.queues.policies.schedule(name, field));
+    let (says, set_at) = says?;
+    // The time until which all is done; then the last one that had a job, and the job.
+    let mut words = run.and_then(|(run, _)| std::str::from_utf8(run).ok()).unwrap_or_default().split(' ');
+    let mut time = || words.next().and_then(|word| word.parse().ok()).map(UnixMillis);
+    let (done_until, last) = (time().unwrap_or(UnixMillis(0)), time());
+    let job = words.next().and_then(|id| JobId::parse(id.as_bytes()).ok());
+    let state_since = state.map_or(UnixMillis(0), |(_, since)| since);
+    Some(Known {
+        schedule: Schedule::read(says)?,
+        is_paused: state.is_some_and(|(state, _)| state == b"paused"),
+        settled: set_at.max(state_since).max(done_until),
+        done_until,
+        last: last.zip(job),
+    })
+}
+
+/// How long this node leaves a time to others: those that come before it in the order of the schedule's name.
+fn patience_with(store: &Store, name: &[u8]) -> Millis {
+    let able = store.nodes.reachable().intersection(store.nodes.holders_of_keys());
+    let order =
+        store.nodes.homes_of(PlaceName::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
+    let before = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);
+    Millis(before as u64 * 2 * store.rt.settings.node_timeout.0)
+}
+
+/// The queue of the schedule with this name.
+pub(crate) fn target_queue(store: &Store, name: &[u8]) -> Option<Vec<u8>> {
+    known_schedule(store, name).map(|known| known.schedule.queue().to_vec())
+}

@@ -1,0 +1,199 @@
+//! Fan-out: a job that enters a topic becomes one job in each bound queue.
+//!
+//! The job itself, the *parent*, never waits for a worker. It is replicated like any other, with the list of its bound
+//! queues. When it is due, its node makes the jobs for these queues and ends the parent. A holder that hears of this end
+//! first makes its replicas of those jobs from its replica of the parent. So the body travels once to each node, and no holder
+//! releases the parent without having its successors.
+//!
+//! The IDs of the jobs derive from the parent's ID and the name of the queue. If the node dies in between, another holder
+//! does the same a moment later, and both have made the same jobs. That moment is short, since nodes remember only for a
+//! minute which jobs are over.
+//!
+//! A node may accept a job before it has heard of a binding: it has just joined, or was cut off. When it learns of the
+//! binding, it hands each such job off to the same queue, and the successor fans out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::engine::admission::admit::{self, Spec};
+use crate::engine::admission::origin::Origin;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::request::{AddJob, Replication};
+use crate::engine::features::bulk::moving;
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived;
+use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::lifecycle::Cause;
+use crate::engine::store::lifecycle::due::Due;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
+use crate::types::value::Value as _;
+use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, Span32, UnixMillis};
+
+/// Bodies from this length on lie in memory once for all jobs that were made of one.
+const SHARED_FROM: usize = 64;
+/// How many jobs that missed a binding one piece of the pass hands off.
+const MOST_AT_ONCE: usize = 200;
+/// After what time the pass is repeated if it has met jobs that it could not hand off yet.
+const LOOK_AGAIN: Millis = Millis(1000);
+
+/// The pass that looks for jobs which missed a binding.
+#[derive(Debug, Default)]
+pub(crate) struct MissedBindings {
+    scan: JobScan,
+    again_at: Option<UnixMillis>,
+}
+
+impl MissedBindings {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        if self.scan.is_running() { Some(UnixMillis(0)) } else { self.again_at }
+    }
+}
+
+impl MissedBindings {
+    /// Looks through all jobs for those that missed a binding.
+    pub(crate) fn look_for_missed_bindings(&mut self, store: &mut Store) {
+        if store.queues.policies.bound_queues().next().is_some() {
+            *self = MissedBindings { scan: JobScan::START, again_at: None };
+            store.rt.work_by(store.rt.now);
+        }
+    }
+
+    pub(crate) fn hand_off_missed_jobs(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) {
+        let mut scan = self.scan;
+        if !scan.is_running() && self.again_at.take_if(|at| *at <= store.rt.now).is_none() {
+            return;
+        } else if !scan.is_running() {
+            scan = JobScan::START;
+        }
+        let slots = store.scan_slots.take();
+        let found = scan.next(&store.jobs, slots, MOST_AT_ONCE, |job| has_missed_binding(store, job));
+        self.scan = scan;
+        for id in found.into_iter().map(|index| store.jobs[index].id).collect::<Vec<_>>() {
+            let Some(index) = store.jobs.find(&id) else { continue };
+            let is_settled = match store.jobs[index].phase {
+                Phase::Queued => enter_topic_again(store, replicator, index, out),
+                // Its timer or its commit sees to it.
+                Phase::Delayed
+                | Phase::Standby
+                | Phase::Prepared
+                | Phase::BackingOff
+                | Phase::Suspended
+                | Phase::Reserved => true,
+                Phase::Leased | Phase::HandingOff | Phase::AwaitingFanOut | Phase::Ended => true,
+                Phase::Replicating => false,
+            };
+            if !is_settled {
+                self.again_at = Some(store.rt.now + LOOK_AGAIN);
+            }
+        }
+    }
+}
+
+/// A job for a topic is due.
+pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
+    // Otherwise the others may be about to do the same.
+    let is_first = !store.jobs[index].flags.contains(JobFlags::ANNOUNCED);
+    let jobs = make_bound_jobs(store, replicator, index);
+    // They make their replicas when they hear of this, and only then know the jobs that are queued.
+    replicator.ack_known(store, index, EndReason::Distributed, out);
+    for job in jobs {
+        if !is_first {
+            store.jobs[job].flags.insert(JobFlags::ANNOUNCED);
+        }
+        if store.jobs[job].lacks_copies() {
+            replicator.verify_copies_later(store, job);
+        }
+        store.queue(job, Cause::First, out);
+    }
+}
+
+/// Another node says that it has done this job. If it is one for a topic, this node makes its replicas of the bound jobs.
+#[cold]
+#[inline(never)]
+pub(crate) fn replicate_fan_out(store: &mut Store, replicator: &Replicator, id: &JobId) {
+    let Some(index) = store.jobs.find(id) else { return };
+    for job in make_bound_jobs(store, replicator, index) {
+        store.jobs[job].flags.insert(JobFlags::ANNOUNCED);
+        store.set_due(job, Due::Copied(Millis(0)));
+    }
+}
+
+/// Makes a job for each queue that gets one, unless there is one, or was. The caller says what they wait for.
+fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) -> Vec<JobIndex> {
+    let job = &store.jobs[index];
+    let Some(targets) = store.jobs.extras(job).get(TARGETS).map(<[u8]>::to_vec) else { return Vec::new() };
+    let parent = job.id;
+    store.note_end_reason(&parent, EndReason::Distributed);
+    let job = &store.jobs[index];
+    let ttls = store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
+    let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
+    let extras = store.jobs.extras(job).for_another_job();
+    let body = match &job.body {
+        Body::Small(bytes) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.to_vec())),
+        body => body.clone(),
+    };
+    let (confirmed, left) = (job.replicas.confirmed(), job.expires_at.since(store.rt.now));
+    let span = |text: &[u8]| Span32::parse(&[text]).ok();
+    let mut jobs = Vec::new();
+    for (queue, retry) in Pairs::new(&targets) {
+        let id = parent.derive(Derivation::Topic, queue);
+        if store.remembers(&id) {
+            continue;
+        }
+        let ttl = ttls.get(queue).and_then(|ttl| span(ttl)).map_or(left, Span32::millis);
+        let job = AddJob {
+            queue,
+            body: BodyArg::Kept(body.clone()),
+            timeout: Millis(0),
+            replicate: None,
+            ttl: Some(ttl),
+            retry: span(retry),
+            delay: Span32::ZERO,
+            at: None,
+            maxlen: None,
+            replication: Replication::Sync,
+            extras: extras.clone(),
+        };
+        let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(job) };
+        let child = admit::admit(store, replicator, spec, Origin::FanOut)
+            .map(|draft| store.make(draft))
+            .expect("fan-out obeys no limit");
+        store.confirm_replicas(child, confirmed.intersection(store.jobs[child].holders()));
+        jobs.push(child);
+    }
+    jobs
+}
+
+/// Whether the job was added to its queue when that was a topic already, at a node that did not know.
+pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
+    if job.phase == Phase::Ended || store.policy(job.queue).bindings.is_empty() {
+        return false;
+    }
+    let (extras, name) = (store.jobs.extras(job), store.queues.name(job.queue));
+    let is_exempt = extras.get(TARGETS).or(extras.get(STAYS)).is_some() || is_derived(extras);
+    !is_exempt
+        && store.queues.policies.first_binding(name).is_some_and(|stamp| {
+            let (bound, created) = (UnixMillis(stamp.clock.0 >> 16), job.ctime.millis());
+            created > bound || (created == bound && !job.id.is_from(&stamp.node))
+        })
+}
+
+/// Hands a job that missed a binding off to its own queue. False if that is refused for now.
+pub(crate) fn enter_topic_again(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
+    let topic = store.queues.name(store.jobs[index].queue).to_vec();
+    moving::move_job(store, replicator, index, &topic, out).is_ok()
+}

@@ -1,0 +1,166 @@
+//! `idle-delete`: a queue that is bound to topics goes when its workers have gone.
+//!
+//! Each node looks at such a queue several times in its idle time, and tells all others (INUSE) if a worker has asked here. The
+//! node that has heard nothing for the whole time ends the bindings and cancels the jobs. Each node counts by its own clock, anew
+//! after a restart and while a member is away: a queue may go late, and never early.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bus::{Matching, Message};
+use crate::engine::api::effect::Effects;
+use crate::engine::api::policy::binding::BIND;
+use crate::engine::api::request::{Order, QConf};
+use crate::engine::features::bulk::by_state::BulkOperations;
+use crate::engine::features::qconf;
+use crate::engine::replication::Replicator;
+use crate::engine::store::Store;
+use crate::types::{JobSearch, Millis, UnixMillis};
+
+/// The time between two looks at a queue is a quarter of its idle time, within these bounds. The upper bound keeps the record of
+/// the queue alive, which notices workers.
+const LOOKS: (Millis, Millis) = (Millis(100), Millis(60_000));
+
+/// How long after a change of the policies this node looks which queues to watch: many changes cost one look.
+const AFTER_CHANGE: Millis = Millis(100);
+
+/// The bound queues that have an idle time.
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions {
+    /// When each queue was last known to be in use.
+    used_at: BTreeMap<Box<[u8]>, UnixMillis>,
+    looks: BTreeSet<(UnixMillis, Box<[u8]>)>,
+    list_at: Option<UnixMillis>,
+}
+
+impl Subscriptions {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.looks.first().map(|(at, _)| *at).into_iter().chain(self.list_at).min()
+    }
+}
+
+impl Subscriptions {
+    /// The policies have changed: other queues may be bound, or have an idle time.
+    pub(crate) fn subscriptions_have_changed(&mut self, store: &mut Store) {
+        if !self.used_at.is_empty() || store.queues.policies.bound_queues().next().is_some() {
+            let at = *self.list_at.get_or_insert(store.rt.now + AFTER_CHANGE);
+            store.rt.work_by(at);
+        }
+    }
+
+    /// INUSE: a worker has asked another node.
+    pub(crate) fn subscription_is_in_use(&mut self, store: &mut Store, name: &[u8]) {
+        if let Some(used_at) = self.used_at.get_mut(name) {
+            *used_at = store.rt.now;
+        }
+    }
+
+    /// Looks at the next queue whose time has come.
+    pub(crate) fn look_at_subscriptions(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        bulk: &mut BulkOperations,
+        out: &mut Effects,
+    ) {
+        if self.list_at.take_if(|at| *at <= store.rt.now).is_some() {
+            self.list_subscriptions(store);
+        }
+        if self.looks.first().is_some_and(|(at, _)| *at <= store.rt.now)
+            && let Some((_, name)) = self.looks.pop_first()
+        {
+            self.look_at_subscription(store, replicator, bulk, name, out);
+        }
+    }
+
+    fn list_subscriptions(&mut self, store: &mut Store) {
+        let (policies, Subscriptions { used_at, looks, .. }) = (&store.queues.policies, self);
+        let names: BTreeSet<&[u8]> =
+            policies.bound_queues().filter(|name| !policies.told(name).idle_delete.is_zero()).collect();
+        used_at.retain(|name, _| names.contains(&**name));
+        // A queue whose idle time became shorter begins anew: the other nodes have reported its workers too seldom.
+        looks.retain(|(at, name)| {
+            names.contains(&**name)
+                && *at <= store.rt.now + look_every(policies.told(name).idle_delete.millis())
+        });
+        let watched: BTreeSet<Box<[u8]>> = looks.iter().map(|(_, name)| name.clone()).collect();
+        for name in names.into_iter().filter(|name| !watched.contains(*name)) {
+            used_at.insert(name.into(), store.rt.now);
+            looks.insert((store.rt.now, name.into()));
+        }
+    }
+
+    fn look_at_subscription(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        bulk: &mut BulkOperations,
+        name: Box<[u8]>,
+        out: &mut Effects,
+    ) {
+        let id = store.queues.intern(&name);
+        let queue = store.queues.open(id, store.rt.now);
+        queue.last_access = store.rt.now;
+        let idle = queue.policy.idle_delete.millis();
+        let is_used = queue.take_sign_of_workers() || store.queues.in_flight(id) > 0;
+        if is_used {
+            let message = Message::Match { queue: name.to_vec().into(), word: Matching::InUse };
+            store.nodes.send_all(store.nodes.responsive(), &message, out);
+        }
+        let hears_all =
+            !store.nodes.misses_members() && store.nodes.responsive().contains_all(store.nodes.members());
+        let used_at = self.used_at.entry(name.clone()).or_insert(store.rt.now);
+        if is_used || !hears_all {
+            *used_at = store.rt.now;
+        }
+        let pause = look_every(idle);
+        // Another node tells of its workers up to one pause late, and a cut shows only after a node timeout.
+        let unseen = if store.nodes.is_alone() {
+            Millis(0)
+        } else {
+            Millis(pause.0 + 2 * store.rt.settings.node_timeout.0)
+        };
+        if idle == Millis(0) {
+            self.used_at.remove(&name);
+        } else if *used_at + idle + unseen <= store.rt.now && !bulk.is_busy() {
+            self.remove_subscription(store, replicator, bulk, &name, out);
+        } else {
+            self.looks.insert((store.rt.now + pause, name));
+        }
+    }
+
+    fn remove_subscription(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        bulk: &mut BulkOperations,
+        name: &[u8],
+        out: &mut Effects,
+    ) {
+        let queue = name.escape_ascii();
+        tracing::info!(
+            "no worker has asked for queue {queue} within its idle-delete: its bindings and jobs are removed"
+        );
+        self.used_at.remove(name);
+        let field: Box<[u8]> = [BIND, name].concat().into();
+        for row in
+            store.queues.policies.rows().into_iter().filter(|row| row.field == field && row.value.is_some())
+        {
+            store.change_policy(&row.queue, vec![(row.field, None)], out);
+        }
+        if !name.ends_with(b"*") {
+            qconf::qconf(store, QConf::Del { queue: name, fields: Vec::new() }, out);
+        }
+        bulk.begin_bulk(
+            store,
+            replicator,
+            None,
+            Order::End,
+            &JobSearch { queue: Some(name.into()), ..JobSearch::default() },
+            out,
+        );
+    }
+}
+
+fn look_every(idle: Millis) -> Millis {
+    Millis(idle.0 / 4).clamp(LOOKS.0, LOOKS.1)
+}

@@ -1,0 +1,110 @@
+//! The commands that move a job between its queue and a worker: ENQUEUE, DEQUEUE and WORKING.
+
+use super::prepared;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::replication::{Replicator, handoff};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::details::job_ids;
+use crate::engine::store::job::Job;
+use crate::engine::store::journal::Change;
+use crate::engine::store::lifecycle::Cause;
+use crate::engine::store::lifecycle::due::{Due, time_to_requeue};
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{COMMITTED, FIRST_DELAY, PREPARED};
+use crate::types::{ArgList, Extras, JobId, Millis, NodeId, UnixMillis};
+
+/// ENQUEUE: how many of the jobs were queued.
+pub(crate) fn enqueue_jobs(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    ids: ArgList<'_>,
+    out: &mut Effects,
+) -> Reply {
+    prepared::commit_elsewhere(store, ids, out);
+    let mut count = 0;
+    for id in job_ids(ids) {
+        let Some(index) = store.jobs.find(&id) else { continue };
+        let extras = store.jobs.extras(&store.jobs[index]);
+        count += i64::from(match (extras.get(PREPARED), extras.get(COMMITTED)) {
+            (Some(_), _) => prepared::commit_prepared(store, replicator, index, out),
+            // A commit may be repeated, and must not take the job from its worker or cut its delay short.
+            (None, Some(_)) => false,
+            (None, None) if store.jobs[index].phase.is_held() && handoff::is_replaced(store, &id) => false,
+            (None, None) => store.queue(index, Cause::Command, out),
+        });
+    }
+    Reply::Int(count)
+}
+
+/// DEQUEUE: how many of the jobs were taken out of their queues.
+pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
+    let mut count = 0;
+    for id in job_ids(ids) {
+        let Some(index) = store.jobs.find(&id) else { continue };
+        let left = time_to_requeue(&store.jobs[index], store.rt.now);
+        if store.take_out_of_queue(index) {
+            store.set_due(index, Due::Dequeued(left));
+            count += 1;
+        }
+    }
+    Reply::Int(count)
+}
+
+/// WORKING: the worker asks for more time.
+pub(crate) fn working(
+    store: &mut Store,
+    id: Option<JobId>,
+    lease: Option<Millis>,
+    out: &mut Effects,
+) -> Reply {
+    let Some(index) = id.and_then(|id| store.jobs.find(&id)) else {
+        return store.why_over(id, Refusal::UnknownJob);
+    };
+    let job = &store.jobs[index];
+    if job.phase == Phase::Ended {
+        return store.why_over(id, Refusal::Acked);
+    }
+    match store.policy(job.queue).working_limit {
+        None if lease.is_none()
+            && is_half_over(job, store.jobs.extras(job), store.nodes.me(), store.rt.now) =>
+        {
+            return Reply::Refused(Refusal::TooLate);
+        }
+        Some(limit) if store.rt.now.since(job.ctime.millis()) > limit.millis() => {
+            return Reply::Refused(Refusal::OlderThanWorkingLimit);
+        }
+        _ => {}
+    }
+    let seconds = lease.unwrap_or(job.retry.millis()).secs_ceil() as i64;
+    // No worker can have a prepared job, and the other holders would take WORKING for its commit.
+    if job.phase != Phase::Replicating && !store.stands_apart(index) {
+        renew_lease(store, index, lease, out);
+    }
+    Reply::Int(seconds)
+}
+
+/// A worker of this node goes on with the job; the other holders wait.
+fn renew_lease(store: &mut Store, index: JobIndex, lease: Option<Millis>, out: &mut Effects) {
+    store.take_out_of_queue(index);
+    store.set_due(index, Due::Renewed(lease));
+
+    store.mark_changed(index, Change::Standing);
+    store.tell_leased(store.jobs[index].holders(), index, out);
+}
+
+/// Whether more than half of a job's life is over, counted from its due time.
+///
+/// The time of creation is by the clock of the node that made the job, which may differ by minutes.
+/// Other nodes go by the ID, which tells the whole life in minutes; lives that it cannot tell are measured by the clocks.
+fn is_half_over(job: &Job, extras: &Extras<'_>, me: NodeId, now: UnixMillis) -> bool {
+    // The lowest bit tells something else. Rather a minute too long than too short for the worker.
+    const LONGEST: u16 = u16::MAX - 1;
+    let life = match job.id.ttl_minutes() & !1 {
+        minutes @ 2..LONGEST if !job.id.is_from(&me) => Millis::from_secs(u64::from(minutes) * 60),
+        _ => job.expires_at.since(job.ctime.millis()),
+    };
+    let life = life.0.saturating_sub(extras.number(FIRST_DELAY).unwrap_or(job.delay.millis().0));
+    life.saturating_sub(job.expires_at.since(now).0) > life / 2
+}

@@ -1,0 +1,268 @@
+//! Replicating a batch: jobs that ADDJOBS adds together, all or none.
+//!
+//! One message brings all of them to each node that is to keep copies, and one message confirms them. None is delivered
+//! before each has its copies, and if one cannot get them, none comes into being. A node keeps all jobs of such a message or
+//! none, so the same holds if the node that adds them dies before its client has an answer.
+//!
+//! While they wait, each of them is a job that waits for its copies as any other. So whatever is silent at first is asked for
+//! each job alone, and whatever else may happen to a waiting job may happen to one of these: then it happens to all.
+
+use std::collections::BTreeMap;
+
+use super::copy::{self, Confirm};
+use super::pending::{Then, Waiting};
+use super::{Replicator, placement, replica};
+use crate::bus::{Message, Sibling};
+use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::Replication;
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::lifecycle::create::Draft;
+use crate::engine::store::lifecycle::due::Due;
+use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet};
+
+/// Most bytes of bodies that are sent in one message. Longer ones travel alone, so that nothing else waits for them.
+const TOGETHER: usize = 1 << 20;
+/// How long a job that has its copies waits for the others before it is looked at again.
+const LOOK_AGAIN: Millis = Millis(50);
+
+/// Jobs that were added together and do not all have their copies yet.
+#[derive(Debug)]
+struct Batch {
+    client: ClientId,
+    jobs: Vec<JobIndex>,
+    /// So many from the first on have their copies.
+    ready: usize,
+    waiting: Waiting,
+}
+
+/// All of them, by number.
+#[derive(Debug, Default)]
+pub(crate) struct Batches {
+    by_number: BTreeMap<u64, Batch>,
+    last: u64,
+}
+
+impl Batches {
+    pub(crate) fn clear(&mut self) {
+        self.by_number.clear();
+    }
+}
+
+impl Replicator {
+    pub(crate) fn wait_for_batch(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        jobs: Vec<JobIndex>,
+        draft: &Draft,
+        bytes: usize,
+        out: &mut Effects,
+    ) {
+        self.batches.last += 1;
+        let number = self.batches.last;
+        store.rt.blocked.insert(client, WaitsFor::Batch(number));
+        let (then, replication) = (Then::Batch(number), draft.replication);
+        let waiting = copy::wait_terms(store, then, draft);
+        for index in &jobs {
+            if replication == Replication::OnDisk {
+                store.jobs[*index].flags.insert(JobFlags::ON_DISK);
+            }
+            store.await_copies(*index);
+            self.pending.insert(*index, &store.jobs[*index], waiting);
+            store.set_due(*index, Due::Never);
+        }
+        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ready: 0, waiting });
+        // Jobs of a group differ in their places, for which the common message has no room.
+        if replication == Replication::Sync && bytes <= TOGETHER && !store.lacks_place(jobs[0]) {
+            send_together(store, &jobs, out);
+            copy::plan_next_try(store, jobs[0], waiting);
+            return self.look_at_batch(store, number, out);
+        }
+        for index in jobs {
+            self.wait_for_copies(store, index, waiting, replication, out);
+            // If no other node can be asked, the first job settles the whole batch.
+            if !self.batches.by_number.contains_key(&number) {
+                break;
+            }
+        }
+    }
+
+    /// One of the jobs needs another try: so may the others.
+    pub(super) fn hurry_batch(&mut self, store: &mut Store, number: u64) {
+        let Some(batch) = self.batches.by_number.get(&number) else { return };
+        for index in batch.jobs.clone() {
+            if store.jobs[index].requeue_at.is_never() {
+                store.set_due(index, Due::Attempt(store.rt.now));
+            }
+        }
+    }
+
+    /// One of the jobs has its copies. It waits for the others.
+    pub(super) fn part_has_copies(
+        &mut self,
+        store: &mut Store,
+        number: u64,
+        index: JobIndex,
+        out: &mut Effects,
+    ) {
+        let waiting = self.batches.by_number[&number].waiting;
+        self.pending.insert(index, &store.jobs[index], waiting);
+        store.set_due(index, Due::Attempt(store.rt.now + LOOK_AGAIN));
+        self.look_at_batch(store, number, out);
+    }
+
+    /// If all jobs have their copies, they exist from now on.
+    fn look_at_batch(&mut self, store: &mut Store, number: u64, out: &mut Effects) {
+        let Some(batch) = self.batches.by_number.get(&number) else { return };
+        let is_late = batch.waiting.deadline <= store.rt.now;
+        let is_ready = |index: &JobIndex| {
+            let is_enough = is_late && store.jobs[*index].replicas.confirmed().len() >= batch.waiting.fewest;
+            (is_enough || self.has_copies(store, *index)) && !store.lacks_place(*index)
+        };
+        let ready =
+            batch.ready + batch.jobs[batch.ready..].iter().take_while(|index| is_ready(index)).count();
+        if ready == batch.jobs.len() {
+            self.batch_exists(store, number, out);
+        } else if let Some(batch) = self.batches.by_number.get_mut(&number) {
+            batch.ready = ready;
+        }
+    }
+
+    fn batch_exists(&mut self, store: &mut Store, number: u64, out: &mut Effects) {
+        let Some(Batch { client, jobs, .. }) = self.batches.by_number.remove(&number) else { return };
+        if copy::replication_of(store, jobs[0]) == Replication::OnDisk {
+            store.hold_replies(Hold::Disk);
+        }
+        let ids = jobs.iter().map(|index| store.jobs[*index].id).collect();
+        for index in jobs {
+            self.end_waiting(store, index);
+            self.set_free(store, index, out);
+        }
+        store.rt.blocked.answer(client, Reply::JobIds(ids), out);
+    }
+
+    /// Somebody has worked on a job whose copies are not confirmed here: it exists, and so do those that were added with it.
+    pub(super) fn exists_already(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        match self.pending.batch_of(index) {
+            Some(number) => self.batch_exists(store, number, out),
+            None => self.replicated(store, index, out),
+        }
+    }
+
+    /// One of the jobs will not come into being: none will.
+    pub(super) fn refuse_batch(&mut self, store: &mut Store, number: u64, why: Refusal, out: &mut Effects) {
+        if let Some(client) = self.abandon_batch(store, number, out) {
+            store.rt.blocked.answer(client, Reply::Refused(why), out);
+        }
+    }
+
+    /// Gives the jobs up, and says who waited for them.
+    pub(super) fn abandon_batch(
+        &mut self,
+        store: &mut Store,
+        number: u64,
+        out: &mut Effects,
+    ) -> Option<ClientId> {
+        let Batch { client, jobs, .. } = self.batches.by_number.remove(&number)?;
+        for index in jobs {
+            // The one that brought the others down is seen to by whoever gave it up.
+            if self.pending.is_waited_for(index) {
+                self.abandon(store, index, out);
+            }
+        }
+        Some(client)
+    }
+
+    /// GOTJOBS: a node keeps copies of these jobs, which it got together.
+    pub(crate) fn got_jobs(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        jobs: &[JobId],
+        out: &mut Effects,
+    ) {
+        let first = jobs.first().and_then(|id| store.jobs.find(id));
+        let batch = first.and_then(|index| self.pending.batch_of(index));
+        let whole = batch.and_then(|number| {
+            let batch = self.batches.by_number.get(&number)?;
+            (batch.jobs.len() == jobs.len()).then(|| (number, batch.jobs.clone()))
+        });
+        let Some((number, members)) = whole.filter(|(_, members)| !store.jobs[members[0]].waits_for_disks())
+        else {
+            return jobs.iter().for_each(|id| self.got_job(store, sender, *id, out));
+        };
+        for index in members {
+            store.confirm_replicas(index, NodeSet::only(sender));
+        }
+        self.look_at_batch(store, number, out);
+    }
+
+    /// REPLJOBS: another node wants copies of jobs that were added together.
+    pub(crate) fn repl_jobs(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        first: &JobImage<'_>,
+        others: &[Sibling<'_>],
+        out: &mut Effects,
+    ) {
+        let name = store.queues.find(&first.queue);
+        if !replica::takes_copies(store, first, name) {
+            return;
+        }
+        let purged = store.is_image_purged(first, name);
+        let name = store.queues.intern(&first.queue);
+        // The name must go again if none of the jobs is kept.
+        store.queues.retain(name);
+        let holders = store.rows_of(&first.nodes);
+        let mut kept = Vec::with_capacity(others.len() + 1);
+        let first_body = Sibling { id: first.id, ctime: first.ctime, body: first.body.clone() };
+        for job in std::iter::once(&first_body).chain(others) {
+            let is_new =
+                store.jobs.find(&job.id).is_none() && !store.recently_removed.contains(&job.id, store.rt.now);
+            if is_new && !purged {
+                replica::keep_copy_of(store, job.image(first), Some(name), holders);
+                kept.push(job.id);
+            } else {
+                self.repl_job(store, sender, job.image(first), Confirm::Kept, out);
+            }
+        }
+        store.queues.release(name);
+        if !kept.is_empty() {
+            store.hold_replies(Hold::Policy);
+            store.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs: kept })), out);
+        }
+    }
+}
+
+/// Asks other nodes for copies of new jobs, each node for copies of all.
+fn send_together(store: &mut Store, jobs: &[JobIndex], out: &mut Effects) {
+    let (first, others) = jobs.split_first().expect("a batch has a job");
+    let job = &store.jobs[*first];
+    let wanted = u32::from(job.replicate).saturating_sub(job.holders().len());
+    let candidates = placement::candidates(store, Replication::Sync);
+    let chosen = match placement::needs_able_holders(store, *first) {
+        true => placement::choose_holders(store, *first, candidates, wanted),
+        false => placement::choose(store, candidates, wanted),
+    };
+    for index in jobs {
+        store.add_holders(*index, chosen);
+    }
+    let receivers = chosen.intersection(store.takers_of(*first));
+    if receivers.is_empty() {
+        return;
+    }
+    let image = store.image_of(*first, copy::delay_for_copies(store, *first), out);
+    let siblings = out.add_siblings(others.iter().map(|index| {
+        let job = &store.jobs[*index];
+        (job.id, job.ctime, &job.body)
+    }));
+    for node in receivers.iter() {
+        store.nodes.send(node, Outgoing::ReplJobs { image, siblings }, out);
+    }
+}

@@ -1,0 +1,62 @@
+//! Ending jobs on the word of an operator.
+//!
+//! CANCEL is an acknowledgement with another reason, and reaches all holders the same way. Each holder of a purged job
+//! removes its own replica. Workers learn of both from the reply to WORKING.
+
+use super::{Replicator, ack};
+use crate::bus::{Features, Message, Notice};
+use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::phase::Phase;
+use crate::types::{ArgList, EndReason, JobId, NodeIndex, NodeSet};
+
+impl Replicator {
+    /// Removes the record of a job. The other holders do the same for themselves, but for those that know of no purge.
+    pub(crate) fn end_purged(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let job = &store.jobs[index];
+        let id = job.id;
+        if job.phase == Phase::Replicating {
+            return self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
+        }
+        if job.is_in_flight() {
+            store.cancelled.insert(id, store.rt.now);
+        }
+        store.recently_removed.insert(id, store.rt.now);
+        let able = store.nodes.those_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
+        if !able.contains_all(job.holders()) && !job.is_at_most_once() {
+            store.acknowledge(index, EndReason::Purged);
+            ack::collect(store, index, out);
+        } else if store.is_counted_here(index) {
+            store.end(index, EndReason::Purged);
+        } else {
+            store.record_outcome(index, EndReason::Purged);
+            store.drop_record(index);
+        }
+    }
+
+    /// CANCEL: how many of the jobs were known here and not over yet.
+    pub(crate) fn cancel_jobs(&mut self, store: &mut Store, ids: ArgList<'_>, out: &mut Effects) -> Reply {
+        let ids: Vec<JobId> = ids.iter().filter_map(|text| JobId::parse(text).ok()).collect();
+        Reply::Int(self.cancel(store, &ids, out))
+    }
+
+    /// Ends these jobs everywhere. Returns how many were known here and not over yet.
+    pub(crate) fn cancel(&mut self, store: &mut Store, ids: &[JobId], out: &mut Effects) -> i64 {
+        store.hold_replies(Hold::Policy);
+        store.jobs_were_cancelled(ids);
+        for node in store.nodes.those_with(Features::SKIPS).iter() {
+            // Whichever node the worker asks. First, so that the holders know why the jobs end.
+            let message = Message::Cancelled { jobs: ids.to_vec() };
+            store.nodes.send(node, Outgoing::Other(Box::new(message)), out);
+        }
+        ids.iter().map(|id| i64::from(self.acknowledge_by_id(store, *id, EndReason::Cancelled, out))).sum()
+    }
+}
+
+/// A node sends a job of a queue that was purged after the job was created: it is over, and the sender shall know.
+pub(crate) fn refuse_purged(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
+    store.recently_removed.insert(id, store.rt.now);
+    store.tell(sender, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
+}

@@ -1,0 +1,487 @@
+//! Copies on other nodes: REPLJOB and GOTJOB until there are as many as were asked for, further nodes when some stay
+//! silent, and giving up (docs/internals/protocol/jobs.md, "Adding a job with copies").
+//!
+//! While a client waits for the copies of its job, the job is in state `WaitReplication`, and its requeue time is
+//! when more is done about it: there is one clock per job.
+
+use super::pending::{Then, Waiting};
+use super::placement::{self, DISKS};
+use super::{Replicator, ack, create, offers};
+use crate::bus::Notice;
+use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::Replication;
+use crate::engine::api::request::states::JobState;
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::lifecycle::create::Draft;
+use crate::engine::store::lifecycle::due::Due;
+use crate::engine::store::phase::Phase;
+use crate::types::{ExpBackoff, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
+
+/// RC1 checks timeouts on a tick of this length, so its clients got away with shorter ones.
+const SHORTEST_TIMEOUT: Millis = Millis(100);
+
+/// How long after the last try more nodes are asked, or the silent ones again.
+const NEXT_TRY: Millis = Millis(50);
+/// Longest time between two tries when there are no more nodes to ask. What a node that is up has not confirmed by
+/// then it has refused, and its reason takes time to pass.
+const SLOWEST_TRY: Millis = Millis(800);
+
+/// How long a node that keeps no copies tries to place a job whose producer does not wait.
+const PLACING: Millis = Millis(1000);
+
+/// A job that lives no longer than this is not copied again.
+const WORTH_COPYING: Millis = Millis(1000);
+
+/// How long a job of ADDJOB without REPLICATE waits for a node that does not answer. Then fewer copies are enough.
+const SETTLING: Millis = Millis(1000);
+
+/// What a node that is asked to keep a copy is to tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirm {
+    /// Nothing.
+    No,
+    /// That it keeps it.
+    Kept,
+    /// That it has it on its disk.
+    OnDisk,
+}
+
+/// Who gets a copy when not everybody confirms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Resend {
+    /// Only those who are new, and, when somebody is new, all who should know it.
+    No,
+    /// Also those who have not confirmed.
+    Unconfirmed,
+    /// As before, but nobody is new who speaks only RC1's dialect.
+    ToExtended,
+}
+
+impl Replicator {
+    /// The client waits until the job, which is new in the table, has its copies: `fewest` if there are no nodes for more.
+    pub(super) fn wait_for_copies(
+        &mut self,
+        store: &mut Store,
+        index: JobIndex,
+        waiting: Waiting,
+        replication: Replication,
+        out: &mut Effects,
+    ) {
+        if replication == Replication::OnDisk {
+            store.jobs[index].flags.insert(JobFlags::ON_DISK);
+        }
+        self.begin_copying(store, index, waiting, out);
+    }
+
+    /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
+    /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
+    pub(super) fn place_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let (deadline, fewest) = (store.rt.now + PLACING, u32::from(store.jobs[index].replicate));
+        let waiting =
+            Waiting { then: Then::Nothing, deadline, fewest, settles_at: deadline, reserves_room: true };
+        self.begin_copying(store, index, waiting, out);
+    }
+
+    pub(super) fn begin_copying(
+        &mut self,
+        store: &mut Store,
+        index: JobIndex,
+        waiting: Waiting,
+        out: &mut Effects,
+    ) {
+        store.await_copies(index);
+        self.pending.insert(index, &store.jobs[index], waiting);
+        if let Then::Reply(client) = waiting.then {
+            store.rt.blocked.insert(client, WaitsFor::Replicas(index));
+        }
+        if store.lacks_place(index) {
+            return self.wait_for_place(store, index, waiting);
+        }
+        let job = &store.jobs[index];
+        let wanted = u32::from(job.replicate).saturating_sub(job.holders().len());
+        // The holders of the job from which this one follows are the first to be asked.
+        let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
+        if resend == Resend::No && !placement::needs_able_holders(store, index) {
+            self.offer_by_copy(store, index);
+        }
+        send_copies(store, index, wanted, resend, out);
+        if self.has_copies(store, index) {
+            self.replicated(store, index, out);
+        } else {
+            plan_next_try(store, index, waiting);
+        }
+    }
+
+    /// The job waits for copies no longer: who is to hear of it.
+    pub(super) fn end_waiting(&mut self, store: &mut Store, index: JobIndex) -> Then {
+        offers::settle_offer(store, index);
+        let then = self.pending.remove(index, &store.jobs[index]);
+        if let Then::Reply(client) = then {
+            store.rt.blocked.remove(client);
+        }
+        then
+    }
+
+    /// Whether a job that waits for copies has as many as its producer asked for, or all that can be made now, if that
+    /// is enough for the producer.
+    pub(super) fn has_copies(&self, store: &Store, index: JobIndex) -> bool {
+        let job = &store.jobs[index];
+        let copies = job.replicas.confirmed().len();
+        if copies >= u32::from(job.replicate) {
+            return true;
+        }
+        let silent =
+            placement::candidates(store, replication_of(store, index)).without(job.replicas.confirmed());
+        // In the usual way others are about to confirm, and the producer's wishes need not be looked up.
+        if !silent.is_empty() && job.flags.tries() <= 1 {
+            return false;
+        }
+        let waiting = self.pending.of(index);
+        // A node that keeps no copy of a successor cannot make up for it later, so it waits for nodes that restart.
+        let is_last_chance = waiting.settles_at.is_never() && !job.holders().contains(NodeIndex::MYSELF);
+        let silent =
+            if is_last_chance { store.nodes.reachable().without(job.replicas.confirmed()) } else { silent };
+        copies >= waiting.fewest && (silent.is_empty() || waiting.settles_at <= store.rt.now)
+    }
+
+    /// A node can be talked to again: jobs that wait for copies may get them there.
+    pub(super) fn hurry_copies(&mut self, store: &mut Store) {
+        for index in self.pending.jobs() {
+            let job = &mut store.jobs[index];
+            job.flags.set_tries(1);
+            store.set_due(index, Due::Attempt(store.rt.now));
+        }
+    }
+
+    /// Copies for a job whose producer does not wait.
+    pub(super) fn copy_in_background(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let wanted = u32::from(store.jobs[index].replicate).saturating_sub(store.jobs[index].holders().len());
+        send_copies(store, index, wanted, Resend::No, out);
+        self.verify_copies_later(store, index);
+    }
+
+    /// The time of a job whose client waits has come: more nodes, or the end.
+    pub(crate) fn go_on_copying(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        if store.jobs[index].requeue_at > store.rt.now {
+            return;
+        }
+        let waiting = self.pending.of(index);
+        if store.lacks_place(index) {
+            return self.go_on_waiting_for_place(store, index, waiting, out);
+        }
+        if let Then::Batch(batch) = waiting.then {
+            self.hurry_batch(store, batch);
+        }
+        keep_after_all(store, index, waiting);
+        let is_late = waiting.deadline <= store.rt.now;
+        let is_enough =
+            waiting.then == Then::Nothing || store.jobs[index].replicas.confirmed().len() >= waiting.fewest;
+        if is_late && is_enough || self.has_copies(store, index) {
+            return self.replicated(store, index, out);
+        }
+        if is_late && let Then::HasKey(key) = waiting.then {
+            // Others may have been told of it. Whoever asks again gets it.
+            store.emit(Event::KeyedJobRefused { key, why: Refusal::NotReplicated });
+            return self.replicated(store, index, out);
+        }
+        if is_late {
+            return self.give_up(store, index, Refusal::NotReplicated, out);
+        }
+        let missing =
+            u32::from(store.jobs[index].replicate).saturating_sub(store.jobs[index].holders().len());
+        self.note_silence(store, index);
+        send_copies(store, index, missing.max(1), Resend::Unconfirmed, out);
+        plan_next_try(store, index, waiting);
+    }
+
+    /// The job will not come into being: its client is told, and those who may have a copy.
+    pub(crate) fn give_up(&mut self, store: &mut Store, index: JobIndex, why: Refusal, out: &mut Effects) {
+        let then = self.end_waiting(store, index);
+        self.not_created(store, then, why, out);
+        ack::delete_everywhere(store, index, out);
+    }
+
+    /// The client that waits for copies has gone: nobody learns the job's ID.
+    pub(crate) fn abandon(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        self.end_waiting(store, index);
+        ack::delete_everywhere(store, index, out);
+    }
+
+    /// GOTJOB: a node keeps a copy.
+    pub(crate) fn got_job(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
+        let Some(index) = store.jobs.find(&id) else {
+            return ack::answer_for_the_gone(store, sender, id, out);
+        };
+        let job = &store.jobs[index];
+        let phase = job.phase;
+        if phase == Phase::Ended {
+            return ack::tell_of_ack(store, sender, index, out);
+        }
+        if job.waits_for_disks() && !store.nodes.those_with(DISKS).contains(sender) {
+            return store.add_holders(index, NodeSet::only(sender));
+        }
+        store.confirm_replicas(index, NodeSet::only(sender));
+        if phase == Phase::Replicating {
+            if self.has_copies(store, index) {
+                self.replicated(store, index, out);
+            }
+        } else if store.nodes.is_leaving() {
+            self.copied_elsewhere(store, index, out);
+        }
+    }
+
+    /// There are as many copies as were asked for: the job exists from now on. It may be gone afterwards, if this
+    /// node keeps none.
+    pub(crate) fn replicated(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        if replication_of(store, index) == Replication::OnDisk {
+            if !store.has_file() {
+                return self.give_up(store, index, Refusal::NoFile, out);
+            }
+            store.hold_replies(Hold::Disk);
+        }
+        let then = self.end_waiting(store, index);
+        if let Then::Batch(batch) = then {
+            return self.part_has_copies(store, batch, index, out);
+        }
+        let id = store.jobs[index].id;
+        self.set_free(store, index, out);
+        create::created(store, then, id, out);
+    }
+
+    /// The job can be delivered: here, or, if this node keeps no copy, elsewhere.
+    #[inline]
+    pub(super) fn set_free(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let keeps = store.jobs[index].holders().contains(NodeIndex::MYSELF);
+        if !keeps && set_free_elsewhere(store, index, store.jobs[index].delay, out) {
+            store.drop_record(index);
+        } else {
+            // If nobody can be told to queue it, it is better here than nowhere.
+            self.come_into_being(store, index, out);
+        }
+    }
+}
+
+/// What is known of a job made from this draft while it waits for its replicas.
+#[inline(always)]
+pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
+    // A reachable holder gives up the source for its successor, so the successor must not do without that copy.
+    let settles_at = if matches!(then, Then::End(..)) { UnixMillis::NEVER } else { store.rt.now + SETTLING };
+    let (deadline, fewest) = (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
+    Waiting { then, deadline, fewest, settles_at, reserves_room: draft.reserves_room }
+}
+
+/// When a producer with this timeout gets NOREPL; never for 0.
+pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis {
+    if timeout == Millis(0) { UnixMillis::NEVER } else { store.rt.now + timeout.max(SHORTEST_TIMEOUT) }
+}
+
+/// Copies that are missing, of a job that exists.
+///
+/// Acknowledgements of RC1 compare how many holders there are and not who they are. New holders must therefore make
+/// themselves known to those that speak only its dialect, which one that speaks only that itself does not do.
+pub(super) fn copy_to_more(store: &mut Store, index: JobIndex, missing: u32, out: &mut Effects) {
+    let all_extended = old_holders(store, index).is_empty();
+    send_copies(
+        store,
+        index,
+        missing,
+        if all_extended { Resend::Unconfirmed } else { Resend::ToExtended },
+        out,
+    );
+}
+
+/// Other holders that speak only RC1's dialect, as far as is known.
+pub(super) fn old_holders(store: &Store, index: JobIndex) -> NodeSet {
+    let extended = store.nodes.extended().union(NodeSet::only(NodeIndex::MYSELF));
+    store.jobs[index].holders().without(extended)
+}
+
+/// Tells holders among these nodes that speak only RC1's dialect that this one is a holder: WILLQUEUE does so.
+pub(super) fn make_myself_known(store: &mut Store, index: JobIndex, to: NodeSet, out: &mut Effects) {
+    let (id, at_most_once) = (store.jobs[index].id, store.jobs[index].is_at_most_once());
+    if !at_most_once {
+        store.tell_all(old_holders(store, index).intersection(to), id, Notice::WillQueue, out);
+    }
+}
+
+/// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. True if
+/// there were any.
+fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, out: &mut Effects) -> bool {
+    let replication = replication_of(store, index);
+    let candidates = placement::candidates(store, replication);
+    let candidates = match resend {
+        Resend::ToExtended => candidates.intersection(store.nodes.extended()),
+        Resend::Unconfirmed | Resend::No => candidates,
+    };
+    let free = candidates.without(store.jobs[index].holders());
+    let offered_to = offers::told_by_copy(store, index).intersection(free);
+    let chosen = match offered_to.is_empty() || wanted == 0 {
+        true if placement::needs_able_holders(store, index) => {
+            placement::choose_holders(store, index, free, wanted)
+        }
+        true if resend != Resend::No => placement::choose_like_this_node(store, free, wanted),
+        true => placement::choose(store, free, wanted),
+        false => offered_to.union(placement::choose(store, free.without(offered_to), wanted - 1)),
+    };
+    store.add_holders(index, chosen);
+    let job = &store.jobs[index];
+    let silent = job.holders().without(job.replicas.confirmed());
+    let receivers = match (chosen.is_empty(), resend) {
+        (false, _) => job.holders(),
+        (true, Resend::Unconfirmed | Resend::ToExtended) => silent,
+        (true, Resend::No) => return false,
+    };
+    // A job that waits for its first copies has nothing to lose yet.
+    let late_holder = !chosen.is_empty() && resend != Resend::No && job.phase != Phase::Replicating;
+    let (confirmed, delay) = (job.replicas.confirmed(), delay_for_copies(store, index));
+    if late_holder {
+        store.hold_replies(Hold::Policy);
+    }
+    let moves_from_disk = resend != Resend::No && store.nodes.is_leaving() && store.has_file();
+    let disks = if moves_from_disk { store.nodes.those_with(DISKS) } else { NodeSet::EMPTY };
+    let receivers = receivers.intersection(store.takers_of(index));
+    if !receivers.is_empty() {
+        let image = store.image_of(index, delay, out);
+        for node in receivers.iter() {
+            let no_reply = confirmed.contains(node);
+            let message = match replication {
+                Replication::OnDisk if !no_reply && candidates.contains(node) => {
+                    Outgoing::SyncJob { image, late_holder }
+                }
+                // The copy on the disk of this node goes, and its producer may have been promised one on a disk.
+                Replication::Sync if !no_reply && disks.contains(node) => {
+                    Outgoing::SyncJob { image, late_holder }
+                }
+                // It has turned its file off meanwhile: its confirmation would prove nothing.
+                Replication::OnDisk if !no_reply => continue,
+                _ => Outgoing::ReplJob { image, no_reply, late_holder },
+            };
+            store.nodes.send(node, message, out);
+        }
+    }
+    !chosen.is_empty()
+}
+
+/// How the copies of a job are to be made. Whether its producer waits for them is another question.
+pub(super) fn replication_of(store: &Store, index: JobIndex) -> Replication {
+    if store.jobs[index].waits_for_disks() { Replication::OnDisk } else { Replication::Sync }
+}
+
+/// What the holder of a new copy is told as DELAY: RC1's safety net is delay and retry after reception, so for a
+/// job that was queued already it is nothing, and else what is left.
+pub(super) fn delay_for_copies(store: &Store, index: JobIndex) -> Span32 {
+    let job = &store.jobs[index];
+    if job.phase == Phase::Replicating {
+        return job.delay;
+    }
+    // A parked job that is new has no time yet.
+    if job.state() != JobState::Active || job.requeue_at.is_never() && job.phase.is_parked() {
+        return Span32::ZERO;
+    }
+    // Who is not the first to queue it waits for its delay and a retry period.
+    let beyond = if job.flags.contains(JobFlags::ANNOUNCED) { job.patience() } else { Millis(0) };
+    Span32::new(Millis(job.requeue_at.since(store.rt.now).0.saturating_sub(beyond.0)))
+}
+
+pub(super) fn plan_next_try(store: &mut Store, index: JobIndex, waiting: Waiting) {
+    let candidates = placement::candidates(store, replication_of(store, index));
+    let job = &mut store.jobs[index];
+    let tries = job.flags.tries();
+    job.flags.set_tries(tries + 1);
+    let candidates = candidates.without(job.holders());
+    let pause =
+        if candidates.is_empty() { ExpBackoff::new(NEXT_TRY, SLOWEST_TRY).delay(tries) } else { NEXT_TRY };
+    let settles_at = Some(waiting.settles_at).filter(|at| *at > store.rt.now);
+    let at = (store.rt.now + pause).min(waiting.deadline).min(settles_at.unwrap_or(waiting.deadline));
+    store.set_due(index, Due::Attempt(at));
+}
+
+/// Only jobs that follow from others, as dead letters do, wait for their copies without a deadline and without a client.
+/// A node that was leaving, or short of memory, when it made such a job keeps no copy. It keeps one after all when that is
+/// over, or if there is no other node: else the job would wait for ever.
+fn keep_after_all(store: &mut Store, index: JobIndex, waiting: Waiting) {
+    let job = &store.jobs[index];
+    let may_wait_for_ever = waiting.deadline.is_never() && !matches!(waiting.then, Then::Reply(_));
+    if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
+        return;
+    }
+    if store.nodes.reachable().is_empty() || !create::keeps_no_copies(store, u16::from(job.replicate)) {
+        store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
+    }
+}
+
+/// Lets one of those who confirmed queue a job of which this node keeps no copy, after a delay. False if none of them
+/// can be told.
+pub(super) fn set_free_elsewhere(
+    store: &mut Store,
+    index: JobIndex,
+    delay: Span32,
+    out: &mut Effects,
+) -> bool {
+    let linked =
+        store.jobs[index].replicas.confirmed().intersection(placement::candidates(store, Replication::Sync));
+    let extended = linked.intersection(store.nodes.extended());
+    let from = if extended.is_empty() { linked } else { extended };
+    let Some(node) = placement::choose(store, from, 1).iter().next() else { return false };
+    let job = &store.jobs[index];
+    let id = job.id;
+    // The word about a queued job waits for the disk, and a receiver that leaves meanwhile drops its copy.
+    if job.is_at_most_once() && (extended.is_empty() || job.phase == Phase::Queued) {
+        // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
+        if !delay.is_zero() {
+            return false;
+        }
+        let mark = out.images_mark();
+        store.image_of(index, Span32::ZERO, out);
+        let images = out.images_since(mark);
+        store.nodes.send(node, Outgoing::YourJobs { images }, out);
+    } else {
+        store.tell(node, id, Notice::Enqueue { delay }, out);
+    }
+    true
+}
+
+/// A node that was taken for a holder is none. This one, which has the job in its queue or with a worker, makes up
+/// for the copy. An at-most-once job has none.
+pub(super) fn is_no_holder(store: &mut Store, node: NodeIndex, index: JobIndex, out: &mut Effects) {
+    let job = &store.jobs[index];
+    // Without a confirmation its replica may be on the way: whoever has the job with a worker must go on telling it.
+    if job.phase == Phase::Ended || !job.replicas.confirmed().contains(node) {
+        return;
+    }
+    store.doubt(index, NodeSet::only(node));
+    let job = &store.jobs[index];
+    let live = job.replicas.confirmed().intersection(store.nodes.alive());
+    let missing = u32::from(job.replicate).saturating_sub(live.len());
+    // A job that is being created asks for another replica at its next attempt.
+    let is_wanted = job.phase != Phase::Replicating && !job.is_at_most_once();
+    if missing > 0 && is_wanted && job.expires_at.since(store.rt.now) > WORTH_COPYING {
+        // A node that is back without its jobs gets them again, so that holders which notice this together add no surplus replicas.
+        let is_back = store.nodes.reachable().contains(node)
+            && !store.nodes.without_leaving(NodeSet::only(node)).is_empty();
+        copy_to_more(store, index, missing - u32::from(is_back), out);
+        store.emit(Event::ReplicasRequested);
+    }
+}
+
+/// A job that is known here may be held by these nodes too.
+pub(crate) fn learn_holders(store: &mut Store, index: JobIndex, nodes: &[NodeId], out: &mut Effects) {
+    let news = store.rows_of(nodes).without(store.jobs[index].holders());
+    if news.is_empty() {
+        return;
+    }
+    match store.jobs[index].state() {
+        JobState::WaitReplication => store.add_holders(index, news),
+        JobState::Active | JobState::Queued => store.confirm_replicas(index, news),
+        // They have not confirmed the acknowledgement.
+        JobState::Acked => {
+            store.add_holders(index, news.union(NodeSet::only(NodeIndex::MYSELF)));
+            ack::ask_for_ack(store, index, news, out);
+        }
+    }
+}

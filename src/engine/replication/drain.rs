@@ -1,0 +1,337 @@
+//! A node that leaves gives all that it holds to the others.
+//!
+//! Each job first gets as many copies elsewhere as its producer asked for, or as there are nodes to keep them. Then one
+//! of their holders queues what was queued here, or takes over its delay, and this node removes its record. A job that a
+//! worker has stays here until the lease ends, so that the worker can renew and acknowledge it. Its replicas are made
+//! meanwhile, in case the node is stopped earlier.
+//!
+//! A holder of RC1 is not told that this node's copy is gone, and never makes up for it. So a job that such a node holds
+//! stays here, too, until it is over, unless others have as many copies as its producer asked for.
+//!
+//! A pass goes through all jobs, and a bounded number of them is under way at a time. What nobody took is tried again by
+//! the next pass.
+
+use std::collections::VecDeque;
+
+use super::{Replicator, ack, copy, placement};
+use crate::bus::{Message, Notice};
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::request::Replication;
+use crate::engine::api::request::states::JobState;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::phase::Phase;
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
+
+/// Most jobs that are under way at a time, and most bytes of their bodies: links carry as much in a few milliseconds.
+const WINDOW_JOBS: usize = 1000;
+const WINDOW_BYTES: usize = 8 << 20;
+
+/// The pause after each piece of a pass, and after a whole pass.
+const TICK: Millis = Millis(2);
+const PASS_PAUSE: Millis = Millis(100);
+/// How long a copy may be unconfirmed before the job is left to the next pass.
+const PATIENCE: Millis = Millis(1000);
+/// How long a leaving node waits before it gives jobs away. Two nodes that leave at the same time must know of each other
+/// first, or each would give its jobs to the other.
+const NOTICE: Millis = Millis(500);
+/// A copy of an at-most-once job is set free a moment after it was made, or never.
+const PARKING: Millis = Millis(10_000);
+
+/// A job whose copies are not confirmed yet.
+#[derive(Debug)]
+struct UnderWay {
+    job: JobId,
+    bytes: usize,
+    since: UnixMillis,
+}
+
+/// How far a leaving node has come.
+#[derive(Debug, Default)]
+pub(crate) struct Drain {
+    /// When it goes on; `None` if this node does not leave.
+    at: Option<UnixMillis>,
+    /// When this node begins to give jobs away.
+    starts_at: UnixMillis,
+    scan: JobScan,
+    under_way: VecDeque<UnderWay>,
+    /// Since when, until the node is empty for the first time.
+    begun: Option<UnixMillis>,
+    given: Given,
+}
+
+/// What this node has given away since its process started. Holders that were out of reach still look for those jobs here.
+#[derive(Clone, Copy, Debug, Default)]
+struct Given {
+    /// The nodes that got jobs.
+    to: NodeSet,
+    /// When the youngest of the jobs was created.
+    youngest: UnixMillis,
+}
+
+impl Drain {
+    /// When it goes on. Once this node was found empty, only a job that comes to it gives it work again.
+    pub(crate) fn next_deadline(&self, has_jobs: bool) -> Option<UnixMillis> {
+        self.at.filter(|_| has_jobs || self.begun.is_some())
+    }
+
+    /// This node does not leave any more. What it gave away stays where it is.
+    pub(crate) fn stop(&mut self) {
+        *self = Drain { given: self.given, ..Drain::default() };
+    }
+
+    /// How many more jobs and bytes may be sent.
+    fn room(&self) -> (usize, usize) {
+        let bytes: usize = self.under_way.iter().map(|job| job.bytes).sum();
+        (WINDOW_JOBS.saturating_sub(self.under_way.len()), WINDOW_BYTES.saturating_sub(bytes))
+    }
+
+    /// A node is no member any more, and its row will be freed.
+    pub(crate) fn forget_node(&mut self, node: NodeIndex) {
+        self.given.to.remove(node);
+    }
+}
+
+impl Replicator {
+    /// This node leaves from now on, or has left when it was stopped.
+    pub(super) fn begin_drain(&mut self, store: &mut Store) {
+        let (now, starts_at) = (store.rt.now, store.rt.now + NOTICE);
+        self.drain = Drain {
+            at: Some(starts_at),
+            starts_at,
+            scan: JobScan::START,
+            begun: Some(now),
+            given: self.drain.given,
+            ..Drain::default()
+        };
+        self.begin_outcome_transfer(store);
+        store.rt.work_by(starts_at);
+    }
+
+    /// Gives away some jobs, if it is time to.
+    pub(super) fn continue_drain(&mut self, store: &mut Store, out: &mut Effects) {
+        let now = store.rt.now;
+        if self.drain.at.is_none_or(|at| at > now) {
+            return;
+        }
+        if !store.nodes.is_leaving() {
+            self.drain.stop();
+            return;
+        }
+        let mut under_way = std::mem::take(&mut self.drain.under_way);
+        under_way.retain(|job| now.since(job.since) < PATIENCE && store.jobs.find(&job.job).is_some());
+        self.drain.under_way = under_way;
+        self.hand_over_outcomes(store, out);
+        let pause = if self.drain.scan.is_running() {
+            self.drain_some(store, out);
+            TICK
+        } else if !self.drain.under_way.is_empty() {
+            // Another pass would find the same jobs again.
+            TICK
+        } else {
+            self.drain.scan = JobScan::START;
+            PASS_PAUSE
+        };
+        self.drain.at = Some(now + pause);
+        if store.jobs.len() == 0
+            && self.outcomes_to_hand_over(store) == 0
+            && let Some(begun) = self.drain.begun.take()
+        {
+            let secs = now.since(begun).0 as f64 / 1000.0;
+            tracing::info!(
+                "this node is leaving and holds no jobs any more, after {secs:.1} s: it can be stopped"
+            );
+        }
+    }
+
+    fn drain_some(&mut self, store: &mut Store, out: &mut Effects) {
+        let (jobs, bytes) = self.drain.room();
+        if jobs == 0 || bytes == 0 {
+            return;
+        }
+        let (mut found, mut found_bytes) = (Vec::new(), 0);
+        let slots = store.scan_slots.take();
+        self.drain.scan.visit(&store.jobs, slots, |index, job| {
+            found.push(index);
+            found_bytes += job.body.len();
+            found.len() < jobs && found_bytes < bytes
+        });
+
+        for index in found {
+            self.drain_job(store, index, out);
+        }
+    }
+
+    fn drain_job(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let job = &store.jobs[index];
+        match job.phase {
+            // The next pass finds it with its replicas, or ended by its successor.
+            Phase::Replicating | Phase::HandingOff => {}
+            // It goes when all holders have heard of the acknowledgement. Who is away would deliver the job again.
+            Phase::Ended => {}
+            Phase::Reserved => {
+                if store.rt.now.since(job.ctime.millis()) > PARKING {
+                    store.drop_record(index);
+                }
+            }
+            // It is never delivered again, and many workers do not acknowledge such jobs.
+            Phase::Leased if job.is_at_most_once() => ack::delete_everywhere(store, index, out),
+            Phase::Leased if has_copies_elsewhere(store, index) => {}
+            // The job could not leave before the file says so, and this node must not seem empty meanwhile.
+            _ if store.disk_fails && job.is_at_most_once() => {}
+            Phase::Leased
+            | Phase::Queued
+            | Phase::Standby
+            | Phase::Delayed
+            | Phase::BackingOff
+            | Phase::Suspended
+            | Phase::Prepared
+            | Phase::AwaitingFanOut => self.copy_elsewhere(store, index, out),
+        }
+    }
+
+    /// Has all other holders confirm their copies, and asks more nodes if they are too few. Only the node that made a
+    /// copy knows whether it was confirmed then, and a holder may have left since: what this node believes is not enough.
+    fn copy_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let possible = possible_holders(store, index);
+        let stays = copies_needed(store, index) > possible.len();
+        if possible.is_empty() || stays && store.jobs[index].replicas.confirmed().contains_all(possible) {
+            return;
+        }
+        let takers = takers(store);
+        store.reset_confirmations(index);
+        let holders = store.jobs[index].holders().intersection(takers).len();
+        let missing = copies_needed(store, index).saturating_sub(holders);
+        copy::copy_to_more(store, index, missing, out);
+        self.note_under_way(store, index);
+    }
+
+    fn note_under_way(&mut self, store: &mut Store, index: JobIndex) {
+        let job = &store.jobs[index];
+        let under_way = UnderWay { job: job.id, bytes: job.body.len(), since: store.rt.now };
+        self.drain.under_way.push_back(under_way);
+    }
+
+    /// A node has confirmed its copy of a job that this leaving node holds.
+    pub(super) fn copied_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let state = store.jobs[index].state();
+        // Before the others know that this node leaves, they may count on it.
+        if self.drain.starts_at > store.rt.now {
+            return;
+        }
+        if matches!(state, JobState::Active | JobState::Queued) && has_copies_elsewhere(store, index) {
+            self.hand_over(store, index, out);
+        }
+    }
+
+    /// Enough others hold the job: one of them does what this node would have done next.
+    fn hand_over(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let job = &store.jobs[index];
+        let (id, holders) = (job.id, job.holders());
+        let is_mine = !job.flags.contains(JobFlags::ANNOUNCED) && !job.requeue_at.is_never();
+        let left = Span32::new(job.requeue_at.since(store.rt.now));
+        let taken_over = match job.phase {
+            Phase::Replicating | Phase::Ended | Phase::HandingOff | Phase::Leased | Phase::Reserved => false,
+            Phase::Queued => copy::set_free_elsewhere(store, index, Span32::ZERO, out),
+            // The new holder finds it due in a moment, and looks at the pause itself.
+            Phase::Suspended => copy::set_free_elsewhere(store, index, Span32::new(Millis(1)), out),
+            // A holder that has only just got its replica knows nothing of the backoff.
+            Phase::BackingOff if job.replicate == 1 => copy::set_free_elsewhere(store, index, left, out),
+            Phase::Delayed | Phase::Prepared | Phase::AwaitingFanOut | Phase::Standby if is_mine => {
+                copy::set_free_elsewhere(store, index, left, out)
+            }
+            Phase::Delayed | Phase::Prepared | Phase::AwaitingFanOut | Phase::Standby | Phase::BackingOff => {
+                true
+            }
+        };
+        if taken_over {
+            // Another holder may leave next, and must not take this node for one that keeps the job.
+            let told = holders.intersection(store.nodes.extended());
+            store.nodes.send_all(told, &Message::Holders { job: id, nodes: Vec::new().into() }, out);
+            let Given { to, youngest } = self.drain.given;
+            let youngest = youngest.max(store.jobs[index].ctime.millis());
+            self.drain.given = Given { to: to.union(holders), youngest };
+            store.drop_record(index);
+        }
+    }
+
+    /// A job has come that this node may have given away before. The sender may not know who took the job then, so all takers
+    /// count as possible holders, and hear of the acknowledgement.
+    pub(crate) fn recall_takers(&mut self, store: &mut Store, index: JobIndex) {
+        let (given, job) = (self.drain.given, &store.jobs[index]);
+        if !given.to.is_empty() && job.ctime.millis() <= given.youngest && !job.is_at_most_once() {
+            store.add_holders(index, given.to.intersection(store.nodes.members()));
+        }
+    }
+
+    /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
+    /// drop such a message: its receiver may be leaving by now, and would remove the last copy.
+    pub(crate) fn is_withdrawn(&self, store: &Store, message: &Message<'_>) -> bool {
+        let confirmed = match message {
+            _ if self.drain.given.to.is_empty() => &[],
+            Message::Notice { job, notice: Notice::GotJob } => std::slice::from_ref(job),
+            Message::GotJobs { jobs } => jobs.as_slice(),
+            _ => &[],
+        };
+        confirmed.iter().any(|job| store.jobs.find(job).is_none())
+    }
+
+    /// A holder collects the acknowledgement of a job that is not here. If this node gave the job away while that holder was
+    /// out of reach, the holder does not know who has the job now, and would forget that it is done: it is told to ask
+    /// everybody.
+    pub(super) fn name_possible_takers(
+        &mut self,
+        store: &mut Store,
+        holder: NodeIndex,
+        id: JobId,
+        out: &mut Effects,
+    ) {
+        let may_have_left = store.nodes.is_leaving() || !self.drain.given.to.is_empty();
+        if may_have_left && store.nodes.extended().contains(holder) {
+            // The node that took the job may be out of reach by now.
+            let earlier = self.drain.given.to.intersection(store.nodes.members());
+            let takers = takers(store).union(earlier).without(NodeSet::only(holder));
+            let nodes = takers.iter().map(|node| store.nodes.id(node)).collect::<Vec<_>>().into();
+            store.nodes.send(holder, Outgoing::Other(Box::new(Message::Holders { job: id, nodes })), out);
+        }
+    }
+}
+
+/// The nodes that jobs can be given to.
+pub(super) fn takers(store: &Store) -> NodeSet {
+    placement::candidates(store, Replication::Sync)
+}
+
+/// The others that hold a copy, or can be asked for one.
+fn possible_holders(store: &Store, index: JobIndex) -> NodeSet {
+    let able = takers(store);
+    // See `copy_to_more`.
+    let news = if copy::old_holders(store, index).is_empty() {
+        able
+    } else {
+        able.intersection(store.nodes.extended())
+    };
+    able.intersection(store.jobs[index].holders()).union(news)
+}
+
+/// How many copies there must be elsewhere before this node removes its own.
+fn copies_needed(store: &Store, index: JobIndex) -> u32 {
+    let job = &store.jobs[index];
+    let wanted = u32::from(job.replicate).max(1);
+    if !job.holders().intersection(store.nodes.those_of_rc1()).is_empty() {
+        return wanted;
+    }
+    // A node that restarts takes jobs again in a moment, or it is suspected and counts no longer.
+    let expected_back = store.nodes.reachable().without(takers(store));
+    wanted.min(possible_holders(store, index).union(expected_back).len()).max(1)
+}
+
+fn copies_elsewhere(store: &Store, index: JobIndex) -> u32 {
+    store.jobs[index].replicas.confirmed().intersection(takers(store)).len()
+}
+
+fn has_copies_elsewhere(store: &Store, index: JobIndex) -> bool {
+    copies_elsewhere(store, index) >= copies_needed(store, index)
+}

@@ -1,0 +1,101 @@
+//! What replication does when the cluster or this node changes.
+
+use super::Replicator;
+use super::outcome_transfer::OutcomeTransfer;
+use super::repair::RepairScan;
+use super::sequence::Places;
+use crate::engine::api::effect::Effects;
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::event::Lifecycle;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::holders::NodeReferences;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::tenants::Usage;
+use crate::types::UnixMillis;
+
+impl Replicator {
+    pub(crate) fn replication_hears(&mut self, store: &mut Store, event: &Lifecycle, out: &mut Effects) {
+        match *event {
+            Lifecycle::NodeBack(node) => self.peer_is_back(store, node),
+            Lifecycle::NodeAnswers(node) => self.link_can_be_used(store, node, out),
+            Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(store, node),
+            Lifecycle::NodeFailed(node) => self.peer_has_failed(store, node),
+            Lifecycle::NodeForgotten(node) => {
+                self.drain.forget_node(node);
+                self.recovery.forget_node(node);
+                self.peer_is_forgotten(store, node);
+                // Its row may be given to another node, so the offers begin anew.
+                if store.nodes.is_leaving() {
+                    self.begin_outcome_transfer(store);
+                }
+            }
+            Lifecycle::Leaving(true) => self.begin_drain(store),
+            Lifecycle::Restored if store.nodes.is_leaving() => self.begin_drain(store),
+            Lifecycle::Leaving(false) => {
+                self.drain.stop();
+                self.outcome_transfer = OutcomeTransfer::default();
+            }
+            Lifecycle::Flushed => {
+                self.pending.clear();
+                self.batches.clear();
+                self.repair.clear_jobs();
+                self.places = Places::default();
+            }
+            Lifecycle::Restored
+            | Lifecycle::CatchingUp(_)
+            | Lifecycle::CoordinatorsChanged
+            | Lifecycle::PolicyChanged => {}
+        }
+    }
+
+    /// CLUSTER RESET has freed the rows of all other nodes.
+    pub(crate) fn reset_repair(&mut self, store: &mut Store) {
+        self.repair = RepairScan::default();
+        store.references = NodeReferences::default();
+    }
+
+    /// When replication has background work next.
+    pub(crate) fn next_replication_work(&self, store: &Store) -> Option<UnixMillis> {
+        let has_jobs = store.jobs.len() + self.outcomes_to_hand_over(store) > 0;
+        let times = [
+            self.repair.next_deadline(),
+            store.references.next_check(),
+            self.drain.next_deadline(has_jobs),
+            self.places.next_deadline(),
+        ];
+        times.into_iter().flatten().min()
+    }
+
+    pub(crate) fn do_replication_work(&mut self, store: &mut Store, out: &mut Effects) {
+        self.continue_repair(store, out);
+        self.continue_drain(store, out);
+        self.ask_for_clocks(store, out);
+    }
+
+    /// The producer of a job that waits for its replicas has disconnected.
+    pub(crate) fn producer_gone(&mut self, store: &mut Store, what: WaitsFor, out: &mut Effects) {
+        match what {
+            WaitsFor::Replicas(job) => self.abandon(store, job, out),
+            WaitsFor::Batch(batch) => _ = self.abandon_batch(store, batch, out),
+            _ => {}
+        }
+    }
+
+    /// The jobs that will enter a limited queue as soon as they have their replicas.
+    pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
+        self.pending.reserved_in(queue)
+    }
+
+    /// Checks that exactly the jobs that are being replicated are waited for.
+    pub(crate) fn audit_pending(&self, store: &Store) -> Result<(), String> {
+        match store
+            .jobs
+            .iter()
+            .find(|(index, job)| (job.phase == Phase::Replicating) != self.pending.is_waited_for(*index))
+        {
+            Some((_, job)) => Err(format!("job {} is {:?}, but its client disagrees", job.id, job.phase)),
+            None => Ok(()),
+        }
+    }
+}

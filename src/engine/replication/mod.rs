@@ -1,0 +1,60 @@
+//! Replication: a job gets its replicas, its holders agree who delivers it, and its end reaches all of them.
+//!
+//! Most of the protocol needs no state beyond the job's record, and consists of functions over the store.
+
+pub(crate) mod ack;
+pub(crate) mod arbitration;
+pub(crate) mod batch;
+pub(crate) mod cancel;
+pub(crate) mod copy;
+pub(crate) mod create;
+pub(crate) mod drain;
+pub(crate) mod handoff;
+pub(crate) mod lifecycle;
+pub(crate) mod offers;
+pub(crate) mod outcome;
+pub(crate) mod outcome_transfer;
+pub(crate) mod pending;
+pub(crate) mod placement;
+pub(crate) mod quorum;
+pub(crate) mod recovery;
+pub(crate) mod repair;
+pub(crate) mod replica;
+pub(crate) mod sequence;
+
+use crate::types::UnixMillis;
+use batch::Batches;
+use drain::Drain;
+use outcome_transfer::OutcomeTransfer;
+use pending::Pending;
+use recovery::Recovery;
+use repair::RepairScan;
+use sequence::Places;
+
+/// The replication work that is under way.
+pub(crate) struct Replicator {
+    pending: Pending,
+    batches: Batches,
+    places: Places,
+    repair: RepairScan,
+    recovery: Recovery,
+    drain: Drain,
+    outcome_transfer: OutcomeTransfer,
+    /// Until when replicas do not double as offers.
+    offers_paused_until: UnixMillis,
+}
+
+impl Replicator {
+    pub(crate) fn new(seed: u64) -> Replicator {
+        Replicator {
+            pending: Pending::new(seed),
+            batches: Batches::default(),
+            places: Places::default(),
+            repair: RepairScan::default(),
+            recovery: Recovery::default(),
+            drain: Drain::default(),
+            outcome_transfer: OutcomeTransfer::default(),
+            offers_paused_until: UnixMillis(0),
+        }
+    }
+}

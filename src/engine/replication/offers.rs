@@ -1,0 +1,82 @@
+//! A replica that doubles as an offer: it goes to the coordinator of its queue, which so learns that the job needs a worker.
+
+use super::Replicator;
+use crate::engine::api::request::PauseState;
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::types::{Millis, NodeIndex, NodeSet};
+
+/// How long jobs are not offered by their copies after one was not confirmed at once.
+const SHYNESS: Millis = Millis(10_000);
+
+impl Replicator {
+    /// A new job waits for its copies. If nobody here waits for it, one of them goes to the coordinator of its queue,
+    /// which then knows about the job without a further message.
+    pub(super) fn offer_by_copy(&mut self, store: &mut Store, index: JobIndex) {
+        let (now, job) = (store.rt.now, &store.jobs[index]);
+        if !store.can_poll()
+            || self.offers_paused_until > now
+            || job.is_at_most_once()
+            || !job.delay.is_zero()
+            || !job.holders().contains(NodeIndex::MYSELF)
+        {
+            return;
+        }
+        let name = job.queue;
+        let place = store.coordinator(name);
+        let queue = store.queues.open(name, now);
+        let waiting = queue.len() as u32;
+        if place != Some(store.nodes.me())
+            && queue.line.is_empty()
+            && queue.policy.pause == PauseState::NONE
+            && queue.traffic_mut(now).demand.promise(waiting, now)
+        {
+            queue.traffic_mut(now).demand.told = place;
+            store.jobs[index].flags.insert(JobFlags::OFFERED);
+        }
+    }
+
+    /// Not all copies of a job are confirmed yet. The coordinator may be short of memory, and must not hold up all jobs of
+    /// its queues.
+    pub(crate) fn note_silence(&mut self, store: &mut Store, index: JobIndex) {
+        if store.jobs[index].flags.contains(JobFlags::OFFERED) {
+            self.offers_paused_until = store.rt.now + SHYNESS;
+        }
+    }
+}
+
+/// The node that learns by its copy that the job waits for a worker.
+pub(super) fn told_by_copy(store: &Store, index: JobIndex) -> NodeSet {
+    let job = &store.jobs[index];
+    if !job.flags.contains(JobFlags::OFFERED) {
+        return NodeSet::EMPTY;
+    }
+    let place = store.coordinator(job.queue).and_then(|id| store.nodes.find_member(&id));
+    place.map_or(NodeSet::EMPTY, NodeSet::only)
+}
+
+/// The job has its copies, or will never have them.
+pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
+    let job = &mut store.jobs[index];
+    if job.flags.contains(JobFlags::OFFERED) {
+        job.flags.remove(JobFlags::OFFERED);
+        let name = job.queue;
+        let now = store.rt.now;
+        store.queues.open(name, now).traffic_mut(now).demand.settle_promise();
+        store.ready.push(name);
+    }
+}
+
+/// A copy has come that says that nobody waits for the job where it was added.
+pub(super) fn copy_is_offer(store: &mut Store, sender: NodeIndex, index: JobIndex) {
+    let (me, job) = (store.nodes.me(), &mut store.jobs[index]);
+    job.flags.remove(JobFlags::OFFERED);
+    let name = job.queue;
+    if store.coordinator(name) == Some(me) {
+        let (now, sender) = (store.rt.now, store.nodes.id(sender));
+        store.queues.open(name, now).traffic_mut(now).demand.directory.offer_more(sender, now);
+        store.emit(Event::Offered(name));
+    }
+}

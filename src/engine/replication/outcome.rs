@@ -1,0 +1,77 @@
+//! Telling other nodes how a job ended.
+
+use crate::bus::{Extension, Features, Message};
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::outcomes::{SHORT_KEEP, TOLD_REASONS};
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{ENDED, KEPT};
+use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
+
+/// What a peer must announce to be told of outcomes.
+const TELLS_OUTCOMES: Features = Features::BATCH.and(Features::SKIPS);
+
+/// Tells some nodes how a job ended, if that is known. Nodes of older versions are not told: they keep no outcomes.
+pub(super) fn tell_outcome(store: &mut Store, nodes: NodeSet, id: JobId, out: &mut Effects) {
+    let Some(outcome) = store.outcomes.get(&id) else { return };
+    let (left, mut extras) = (outcome.until.since(store.rt.now), outcome.extras.clone());
+    if extras.get(KEPT).is_some() {
+        // Who holds the job has its body.
+        extras.remove(KEPT);
+    }
+    let nodes = nodes.intersection(store.nodes.those_with(TELLS_OUTCOMES));
+    store.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
+}
+
+/// TRACE: how a job ended. Without reason and time: the job is known, and not over.
+pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras: &Extras<'_>) {
+    if extras.is_empty() {
+        return store.emit(Event::JobIsOpen(id));
+    }
+    let mut extras = extras.to_static();
+    let keep = match store.jobs.find(&id) {
+        Some(index) => {
+            // The sender may know no more of the job than its ID.
+            store.note_key(index, &mut extras);
+            store.note_queue(index, &mut extras);
+            let why = EndReason::ALL.iter().find(|why| extras.get(ENDED) == Some(why.word().as_bytes()));
+            // The record of a job that is over has no body any more.
+            if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {
+                store.note_kept(index, *why, &mut extras);
+            }
+            store.keep_of(index).unwrap_or(left)
+        }
+        None if store.outcomes.is_watched(id) => left.min(SHORT_KEEP),
+        None => return,
+    };
+    store.keep_outcome(id, store.rt.now + keep, extras);
+}
+
+/// ASKEND: another node has clients that wait for the end of a job.
+pub(crate) fn ask_end(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
+    if store.outcomes.get(&id).is_some() {
+        return tell_outcome(store, NodeSet::only(sender), id, out);
+    }
+    let Some(index) = store.jobs.find(&id) else { return };
+    let extras = store.ended_unseen(index).unwrap_or(Extras::NONE);
+    let message = Message::Trace { job: id, left: SHORT_KEEP, extras };
+    store.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
+}
+
+/// Asks all other nodes how a job ended, or whether it is known at all.
+pub(crate) fn ask_for_end(store: &mut Store, id: JobId, out: &mut Effects) {
+    let nodes = store.nodes.members().intersection(store.nodes.those_with(TELLS_OUTCOMES));
+    store.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
+}
+
+/// A shared job is about to end: tells the other holders why, if they could not know.
+pub(super) fn tell_end_reason(store: &mut Store, index: JobIndex, why: EndReason, out: &mut Effects) {
+    let job = &store.jobs[index];
+    if TOLD_REASONS.contains(&why) && job.phase != Phase::Ended {
+        let (id, holders) = (job.id, job.holders());
+        store.note_end_reason(&id, why);
+        store.send_extension(holders, id, &Extension::Ended(why), out);
+    }
+}

@@ -1,0 +1,137 @@
+//! A leaving node hands over the outcomes of finished jobs: results, keys that are still taken, and retained bodies.
+//!
+//! An outcome has no list of holders. So it is offered to the other nodes one after the other, until one that lacked it has
+//! stored it, or all have it. That keeps the number of its copies.
+
+use std::collections::BTreeMap;
+
+use super::{Replicator, drain};
+use crate::bus::{Extension, Features};
+use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::cluster::placement::PlaceName;
+use crate::engine::store::Store;
+use crate::engine::store::memory::MemoryLevel;
+use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// Most outcomes, and bytes of them, that wait for a confirmation at a time.
+const WINDOW: usize = 1000;
+const WINDOW_BYTES: usize = 8 << 20;
+/// After this time without a confirmation the next node is asked.
+const TIMEOUT: Millis = Millis(1000);
+
+#[derive(Debug, Default)]
+struct Offer {
+    /// The nodes that had the outcome already, and those that did not answer.
+    have: NodeSet,
+    silent: NodeSet,
+    /// The node that was asked last, and when.
+    asked: Option<(NodeIndex, UnixMillis)>,
+}
+
+/// How far a leaving node has come.
+#[derive(Debug, Default)]
+pub(crate) struct OutcomeTransfer {
+    /// The place of the first outcome that has not been offered; `None` when all have.
+    cursor: Option<u64>,
+    /// About how many outcomes lie ahead of the cursor.
+    ahead: usize,
+    offers: BTreeMap<JobId, Offer>,
+}
+
+impl Replicator {
+    pub(super) fn begin_outcome_transfer(&mut self, store: &mut Store) {
+        self.outcome_transfer =
+            OutcomeTransfer { cursor: Some(0), ahead: store.outcomes.len(), offers: BTreeMap::new() };
+    }
+
+    /// How many outcomes a leaving node still has to hand over. None if no member could ever take them.
+    pub(crate) fn outcomes_to_hand_over(&self, store: &Store) -> usize {
+        if !store.nodes.is_leaving() || store.nodes.those_maybe_with(Features::EXTENSIONS).is_empty() {
+            return 0;
+        }
+        let transfer = &self.outcome_transfer;
+        transfer.offers.len() + transfer.cursor.map_or(0, |_| transfer.ahead.max(1).min(store.outcomes.len()))
+    }
+
+    /// This node has recorded an outcome while it is leaving.
+    pub(crate) fn offer_outcome(&mut self, store: &mut Store, id: JobId) {
+        self.outcome_transfer.offers.insert(id, Offer::default());
+        store.rt.work_by(store.rt.now);
+    }
+
+    /// Offers the next outcomes, and repeats offers that were not answered.
+    pub(super) fn hand_over_outcomes(&mut self, store: &mut Store, out: &mut Effects) {
+        let takers = drain::takers(store).intersection(store.nodes.those_with(Features::EXTENSIONS));
+        if takers.is_empty() {
+            return;
+        }
+        self.fill_outcome_window(store);
+        let mut offers = std::mem::take(&mut self.outcome_transfer.offers);
+        offers.retain(|id, offer| {
+            let Some(outcome) = store.outcomes.get(id) else { return false };
+            match offer.asked {
+                Some((_, at)) if store.rt.now.since(at) < TIMEOUT => return true,
+                Some((node, _)) => offer.silent.insert(node),
+                None => {}
+            }
+            let lacking = takers.without(offer.have);
+            if offer.silent.contains_all(lacking) {
+                offer.silent = NodeSet::EMPTY;
+            }
+            let Some(node) =
+                store.nodes.home_of(PlaceName::of_queue(id.bytes()), lacking.without(offer.silent))
+            else {
+                return false;
+            };
+            offer.asked = Some((node, store.rt.now));
+            let (left, extras) = (outcome.until.since(store.rt.now), outcome.extras.clone());
+            store.send_extension(NodeSet::only(node), *id, &Extension::Outcome { left, extras }, out);
+            true
+        });
+        self.outcome_transfer.offers = offers;
+    }
+
+    fn fill_outcome_window(&mut self, store: &mut Store) {
+        let transfer = &mut self.outcome_transfer;
+        let Some(cursor) = transfer.cursor.filter(|_| transfer.offers.len() < WINDOW / 2) else { return };
+        let mut bytes = 0;
+        transfer.cursor = None;
+        for (place, id, outcome) in store.outcomes.from(cursor) {
+            if transfer.offers.len() >= WINDOW || bytes >= WINDOW_BYTES {
+                transfer.cursor = Some(place);
+                break;
+            }
+            bytes += outcome.extras.bytes().len();
+            transfer.offers.entry(id).or_default();
+            transfer.ahead = transfer.ahead.saturating_sub(1);
+        }
+    }
+
+    /// A node has an outcome that this node has offered to it.
+    pub(crate) fn outcome_stored(&mut self, sender: NodeIndex, id: JobId, is_new: bool) {
+        let offers = &mut self.outcome_transfer.offers;
+        if is_new {
+            offers.remove(&id);
+        } else if let Some(offer) = offers.get_mut(&id) {
+            offer.have.insert(sender);
+            offer.asked = None;
+        }
+    }
+}
+
+/// Another node wants an outcome to be kept here. Silence makes it ask somebody else.
+pub(crate) fn outcome_offered(
+    store: &mut Store,
+    sender: NodeIndex,
+    id: JobId,
+    left: Millis,
+    extras: &Extras<'_>,
+    out: &mut Effects,
+) {
+    if store.nodes.is_leaving() || store.disk_fails || store.memory_level() >= MemoryLevel::High {
+        return;
+    }
+    let is_new = store.adopt_outcome(id, store.rt.now + left, extras);
+    store.hold_replies(Hold::Policy);
+    store.send_extension(NodeSet::only(sender), id, &Extension::OutcomeStored { is_new }, out);
+}

@@ -1,0 +1,108 @@
+//! The jobs that wait for their copies, and the clients that wait with them.
+
+use std::collections::BTreeMap;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use crate::engine::api::input::ClientId;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::job::Job;
+use crate::engine::store::tenants::Usage;
+use crate::types::{EndReason, JobId, KeyMark, UnixMillis};
+
+/// A job that waits for its copies, mostly with a client that waits for them too.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Waiting {
+    pub(crate) then: Then,
+    pub(crate) deadline: UnixMillis,
+    /// So many copies are enough if there are no more nodes, or if the others do not answer until `settles_at`.
+    pub(crate) fewest: u32,
+    pub(crate) settles_at: UnixMillis,
+    /// Whether the job counts against the length limit of its queue meanwhile.
+    pub(crate) reserves_room: bool,
+}
+
+/// All jobs that wait for copies, and their clients.
+#[derive(Debug)]
+pub(crate) struct Pending {
+    by_job: HashMap<JobIndex, Waiting, FixedState>,
+    /// The room that these jobs have reserved in queues.
+    reserved: BTreeMap<QueueId, Usage>,
+}
+
+impl Pending {
+    pub(crate) fn new(seed: u64) -> Pending {
+        Pending { by_job: HashMap::with_hasher(FixedState::with_seed(seed)), reserved: BTreeMap::new() }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.by_job.clear();
+        self.reserved.clear();
+    }
+
+    /// The jobs that wait for copies, in the order of their slots.
+    pub(crate) fn jobs(&self) -> Vec<JobIndex> {
+        let mut jobs: Vec<JobIndex> = self.by_job.keys().copied().collect();
+        jobs.sort_unstable();
+        jobs
+    }
+
+    /// What is known of a job that waits for copies.
+    pub(crate) fn of(&self, job: JobIndex) -> Waiting {
+        self.by_job[&job]
+    }
+
+    /// The batch of a job that waits for copies together with others.
+    pub(super) fn batch_of(&self, job: JobIndex) -> Option<u64> {
+        match self.by_job.get(&job)?.then {
+            Then::Batch(batch) => Some(batch),
+            _ => None,
+        }
+    }
+
+    /// Whether the job waits for copies.
+    pub(crate) fn is_waited_for(&self, job: JobIndex) -> bool {
+        self.by_job.contains_key(&job)
+    }
+
+    /// A job waits, from now on or on other terms.
+    pub(crate) fn insert(&mut self, index: JobIndex, job: &Job, waiting: Waiting) {
+        if self.by_job.insert(index, waiting).is_none() && waiting.reserves_room {
+            self.reserved.entry(job.queue).or_default().add(job);
+        }
+    }
+
+    /// The jobs that will enter a limited queue as soon as they have their replicas.
+    pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
+        self.reserved.get(&queue).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn remove(&mut self, index: JobIndex, job: &Job) -> Then {
+        let Some(waiting) = self.by_job.remove(&index) else { return Then::Nothing };
+        if waiting.reserves_room
+            && let Some(usage) = self.reserved.get_mut(&job.queue)
+        {
+            usage.remove(job);
+            if usage.jobs == 0 {
+                self.reserved.remove(&job.queue);
+            }
+        }
+        waiting.then
+    }
+}
+
+/// Who hears that the job exists, or that it does not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Then {
+    /// A client, whose reply this is.
+    Reply(ClientId),
+    /// Nobody: whoever wanted the job has been told that it exists.
+    Nothing,
+    /// The job from which it follows ends, for this reason.
+    End(JobId, EndReason),
+    /// Those who look for the job with this key.
+    HasKey(KeyMark),
+    /// The jobs that were added together with it, in the batch with this number.
+    Batch(u64),
+}

@@ -1,0 +1,78 @@
+//! After a start on a damaged file, a node asks the others which jobs it should hold.
+//!
+//! A record that cannot be read may have been a job, or the end of one. The other nodes do not notice the loss, since this node
+//! answers again. So it sends LOSTJOBS on every link that comes up for a while. A node that is asked goes through its jobs
+//! (`repair.rs`). For each job that it believes to be held by this node it sends HOLDERS, or SETACK if the job is done. If this node
+//! lacks the job, it says so, and the other node makes a new copy, here or elsewhere. A job that this node still has costs one
+//! message that was not needed.
+
+use super::Replicator;
+use crate::bus::{Features, Message};
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+
+/// How long after a start a node asks the others. By then each of them has most likely had a link to it.
+const ASKING: Millis = Millis(10 * 60 * 1000);
+
+/// Losses of this node, and of others that have asked.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    ask_until: Option<UnixMillis>,
+    /// Nodes that have asked. When the next link to one of them comes up it is told once more: what was said on the one before
+    /// may not have reached it, which was just started.
+    asked: NodeSet,
+}
+
+impl Recovery {
+    pub(crate) fn forget_node(&mut self, node: NodeIndex) {
+        self.asked.remove(node);
+    }
+}
+
+impl Replicator {
+    /// The file lacked records.
+    pub(crate) fn records_were_lost(&mut self, store: &mut Store, out: &mut Effects) {
+        self.recovery.ask_until = Some(store.rt.now + ASKING);
+        for node in store.nodes.linked().iter() {
+            self.ask_about_losses(store, node, out);
+        }
+    }
+
+    /// A link to a node has been answered for the first time: asks it, and tells it what it has asked.
+    pub(super) fn link_can_be_used(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
+        if self.recovery.asked.contains(node) {
+            self.recovery.asked.remove(node);
+            self.peer_has_lost(store, node);
+        }
+        self.ask_about_losses(store, node, out);
+    }
+
+    /// Asks one node, if there is something to ask and the node knows the question.
+    fn ask_about_losses(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
+        let asks = self.recovery.ask_until.is_some_and(|until| store.rt.now < until);
+        if asks && store.nodes.those_with(Features::LOSSES).contains(node) {
+            store.nodes.send(node, Outgoing::Other(Box::new(Message::LostJobs)), out);
+        }
+    }
+
+    /// LOSTJOBS: a node has lost records.
+    pub(crate) fn lost_jobs(&mut self, store: &mut Store, sender: NodeIndex) {
+        tracing::info!(node = %store.nodes.id(sender), "a node has lost records, and is told of its jobs");
+        self.recovery.asked.insert(sender);
+        self.peer_has_lost(store, sender);
+    }
+}
+
+/// Tells nodes that have lost records that they are to hold a job. One of the other holders does.
+pub(super) fn remind(store: &mut Store, index: JobIndex, lost: NodeSet, out: &mut Effects) {
+    let job = &store.jobs[index];
+    let others = job.replicas.confirmed().intersection(store.nodes.alive()).without(lost);
+    if !others.contains(NodeIndex::MYSELF) || !store.is_first_of(others, job.id) {
+        return;
+    }
+    let nodes = job.holders().iter().map(|node| store.nodes.id(node)).collect::<Vec<NodeId>>();
+    let message = Message::Holders { job: job.id, nodes: nodes.into() };
+    store.nodes.send_all(lost.intersection(store.nodes.extended()), &message, out);
+}

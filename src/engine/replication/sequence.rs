@@ -1,0 +1,139 @@
+//! A new job draws its place in its group.
+//!
+//! The place must be above the place of every job whose producer had its answer before, at whichever node, and whatever the wall
+//! clocks say. So the node reads the logical clocks of the others first. The job waits meanwhile as it does for its copies, which
+//! are made once it has its place. One question serves all jobs that a turn of the event loop has added.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::pending::{Then, Waiting};
+use super::{Replicator, copy, quorum};
+use crate::bus::GroupWord;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::policy::values::GroupOrder;
+use crate::engine::api::reply::Refusal;
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+
+/// How often the node asks again while jobs wait: a question or an answer may be lost with its link.
+const ASK_EVERY: Millis = Millis(100);
+
+#[derive(Clone, Copy, Debug)]
+struct Unplaced {
+    job: JobId,
+    /// Answers count from this question on.
+    question: u64,
+    since: UnixMillis,
+}
+
+/// The jobs that wait for their places.
+#[derive(Debug, Default)]
+pub(crate) struct Places {
+    /// In the order of their arrival, by [`GroupOrder`]: strict jobs must not hold up soft ones.
+    jobs: [VecDeque<Unplaced>; 2],
+    /// The last question that each node has answered.
+    answered: BTreeMap<NodeId, u64>,
+    ask_at: Option<UnixMillis>,
+}
+
+impl Places {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.ask_at
+    }
+}
+
+impl Replicator {
+    /// A new job waits for its place before it waits for its copies.
+    pub(super) fn wait_for_place(&mut self, store: &mut Store, index: JobIndex, waiting: Waiting) {
+        let question = store.next_group_number();
+        let job = &store.jobs[index];
+        let order = store.policy(job.queue).group_order;
+        let places = &mut self.places;
+        places.jobs[order as usize].push_back(Unplaced { job: job.id, question, since: store.rt.now });
+        places.ask_at = Some(store.rt.now);
+        store.rt.work_by(store.rt.now);
+        copy::plan_next_try(store, index, waiting);
+    }
+
+    /// The timer of a job without a place has fired.
+    pub(super) fn go_on_waiting_for_place(
+        &mut self,
+        store: &mut Store,
+        index: JobIndex,
+        mut waiting: Waiting,
+        out: &mut Effects,
+    ) {
+        if waiting.deadline <= store.rt.now {
+            let Then::HasKey(key) = waiting.then else {
+                return self.give_up(store, index, Refusal::NotReplicated, out);
+            };
+            // Other producers of the key may know the job's ID, so the job must come into being some time.
+            store.emit(Event::KeyedJobRefused { key, why: Refusal::NotReplicated });
+            waiting = Waiting { then: Then::Nothing, deadline: UnixMillis::NEVER, ..waiting };
+            self.pending.insert(index, &store.jobs[index], waiting);
+        }
+        copy::plan_next_try(store, index, waiting);
+    }
+
+    /// Asks the other nodes for their clocks, if it is time to.
+    pub(super) fn ask_for_clocks(&mut self, store: &mut Store, out: &mut Effects) {
+        if self.places.ask_at.is_none_or(|at| at > store.rt.now) {
+            return;
+        }
+        self.place_jobs(store, out);
+        if self.places.jobs.iter().all(VecDeque::is_empty) {
+            self.places = Places::default();
+            return;
+        }
+        self.places.ask_at = Some(store.rt.now + ASK_EVERY);
+        let question = store.next_group_number();
+        quorum::say_of_groups(store, quorum::voters(store), &GroupWord::AskClock { question }, out);
+    }
+
+    pub(crate) fn clock_was_told(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        question: u64,
+        clock: u64,
+        out: &mut Effects,
+    ) {
+        // The answer may be meant for an earlier process of this node: later questions must differ from its question.
+        store.group_clock.hear(clock.max(question));
+        self.places.answered.insert(store.nodes.id(sender), question);
+        self.place_jobs(store, out);
+    }
+
+    /// Gives places to the jobs for which enough nodes have answered, and has these jobs copied.
+    fn place_jobs(&mut self, store: &mut Store, out: &mut Effects) {
+        for order in [GroupOrder::Soft, GroupOrder::Strict] {
+            while let Some(&Unplaced { job, question, since }) = self.places.jobs[order as usize].front() {
+                let index = store
+                    .jobs
+                    .find(&job)
+                    .filter(|index| self.pending.is_waited_for(*index) && store.lacks_place(*index));
+                if index.is_some()
+                    && !quorum::is_quorum(store, self.nodes_that_answered(store, question), since, order)
+                {
+                    break;
+                }
+                self.places.jobs[order as usize].pop_front();
+                if let Some(index) = index {
+                    store.give_place(index);
+                    store.jobs[index].flags.set_tries(0);
+                    self.begin_copying(store, index, self.pending.of(index), out);
+                }
+            }
+        }
+    }
+
+    fn nodes_that_answered(&self, store: &Store, question: u64) -> NodeSet {
+        let nodes = self.places.answered.iter().filter(|(_, last)| **last >= question);
+        nodes
+            .filter_map(|(id, _)| store.nodes.find_member(id))
+            .map(NodeSet::only)
+            .fold(NodeSet::EMPTY, NodeSet::union)
+    }
+}

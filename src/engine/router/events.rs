@@ -1,0 +1,171 @@
+//! The end of a step: the router delivers the events of the lower layers, and serves the queues that have changed.
+
+use crate::engine::Engine;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::OnceAdded;
+use crate::engine::features::topics::fan_out;
+use crate::engine::features::{overflow, prepared};
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::runtime::event::{Event, Lifecycle};
+use crate::engine::store::phase::Phase;
+
+impl Engine {
+    /// Does what a step has left to its end. Most steps leave nothing.
+    #[inline]
+    pub(crate) fn settle(&mut self, out: &mut Effects) {
+        if !self.store.ready.is_empty()
+            || !self.store.rt.events.is_empty()
+            || self.store.jobs.groups().has_changed()
+            || self.delivery.has_own_words()
+            || self.searches.has_news()
+        {
+            self.settle_all(out);
+        }
+    }
+
+    /// Never inlined: then the steps that leave nothing pay for the questions above only.
+    #[inline(never)]
+    fn settle_all(&mut self, out: &mut Effects) {
+        loop {
+            self.deliver_events(out);
+            self.delivery.follow_groups(&mut self.store, out);
+            let mut served = 0;
+            while let Some(name) = self.store.ready.get(served).copied() {
+                served += 1;
+                // Handing out several jobs of a queue names it as often.
+                if self.store.ready.get(served) != Some(&name) {
+                    self.delivery.serve_line(&mut self.store, name, out);
+                    overflow::make_room(&mut self.store, &mut self.replicator, name, out);
+                    self.delivery.see_to_limits(&mut self.store, name, out);
+                    self.delivery.balance(&mut self.store, name, out);
+                }
+            }
+            self.store.ready.clear();
+            if self.store.rt.events.is_empty()
+                && !self.store.jobs.groups().has_changed()
+                && !self.delivery.hear_myself(&mut self.store, out)
+                && !self.searches.go_on_searching(&mut self.store, &mut self.replicator, out)
+            {
+                return;
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn deliver_events(&mut self, out: &mut Effects) {
+        while let Some(event) = self.store.rt.events.pop_front() {
+            self.deliver_event(event, out);
+        }
+    }
+
+    #[inline(never)]
+    fn deliver_event(&mut self, event: Event, out: &mut Effects) {
+        match event {
+            Event::Lifecycle(event) => self.broadcast(&event, out),
+            Event::ParkedJobDue(job) => {
+                match self.store.jobs.find(&job).map(|index| (index, self.store.jobs[index].phase)) {
+                    Some((index, Phase::Prepared)) => {
+                        prepared::check_on_prepared(&mut self.store, &mut self.replicator, index, out)
+                    }
+                    Some((index, Phase::AwaitingFanOut)) => {
+                        fan_out::fan_out(&mut self.store, &mut self.replicator, index, out)
+                    }
+                    _ => {}
+                }
+            }
+            Event::PreparedJobResolved { job, queue, created, first } => prepared::withdraw_status_checks(
+                &mut self.store,
+                &mut self.replicator,
+                &job,
+                &queue,
+                (created, first),
+                out,
+            ),
+            Event::OutcomeRecorded(job) => self.replicator.offer_outcome(&mut self.store, job),
+            Event::ReplicasRequested => self.replicator.retry_repair_later(&mut self.store),
+            Event::BindingLearned => self.features.missed_bindings.look_for_missed_bindings(&mut self.store),
+            Event::KeyedJobCreated { key, job } => {
+                self.searches.key_has_job(&mut self.store, &mut self.replicator, key, job, out)
+            }
+            Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.store, key, why, out),
+            Event::UniqueJobSettled { origin, result } => match (origin, result) {
+                (OnceAdded::Replayed { task }, result) => self.features.replays.job_was_replayed(
+                    &mut self.store,
+                    &mut self.replicator,
+                    &mut self.searches,
+                    task,
+                    result,
+                    out,
+                ),
+                (OnceAdded::ScheduleRan { schedule, time }, Ok(job)) => {
+                    self.features.schedules.schedule_ran(&mut self.store, &schedule, time, Some(job), out)
+                }
+                (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
+                    self.features.schedules.schedule_failed(&schedule, why)
+                }
+                // Its client has the refusal.
+                (OnceAdded::EndJob { .. }, _) => {}
+            },
+            Event::Offered(queue) => self.delivery.bring_together(&mut self.store, queue, out),
+            Event::JobEnded(job) => self.features.end_waits.job_has_ended(&mut self.store, job, out),
+            Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.store, job),
+            Event::Purged(name) => {
+                self.features.purges.queues_were_purged(&mut self.store, &mut self.replicator, &name, out)
+            }
+            Event::ScheduleChanged(name) => self.features.schedules.schedule_changed(&mut self.store, &name),
+        }
+    }
+
+    /// Tells every owner, from the bottom up.
+    pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
+        self.replicator.replication_hears(&mut self.store, event, out);
+        self.delivery.delivery_hears(&mut self.store, event, out);
+        self.searches.admission_hears(event);
+        self.features.features_hear(&mut self.store, event, out);
+    }
+
+    /// A client has disconnected: the owner that it waits for forgets it.
+    pub(crate) fn client_gone(&mut self, client: ClientId, out: &mut Effects) {
+        match self.store.rt.blocked.remove(client) {
+            Some(WaitsFor::Job(slot)) => self.delivery.drop_waiter(&mut self.store, slot),
+            Some(what @ (WaitsFor::Replicas(_) | WaitsFor::Batch(_))) => {
+                self.replicator.producer_gone(&mut self.store, what, out)
+            }
+            Some(WaitsFor::Outcomes) => self.features.end_waits.drop_wait(&mut self.store, client),
+            Some(WaitsFor::Key | WaitsFor::Nodes) | None => {}
+        }
+    }
+
+    /// Tells the owners of the clients whose deadlines have passed.
+    pub(crate) fn time_out_clients(&mut self, out: &mut Effects) {
+        while let Some((client, what)) = self.store.rt.blocked.pop_overdue(self.store.rt.now) {
+            match what {
+                WaitsFor::Job(slot) => self.delivery.time_out_waiter(&mut self.store, slot, out),
+                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.store, client, out),
+                WaitsFor::Replicas(_) | WaitsFor::Batch(_) | WaitsFor::Key | WaitsFor::Nodes => {
+                    unreachable!("their owners set no deadline")
+                }
+            }
+        }
+    }
+
+    /// Forgets all jobs, queues and policies. Clients that wait for any of them are answered.
+    pub(crate) fn flush(&mut self, out: &mut Effects) {
+        for (client, what) in self.store.rt.blocked.all() {
+            match what {
+                WaitsFor::Job(_) => self.store.rt.blocked.answer(client, Reply::NoJob, out),
+                WaitsFor::Replicas(_) | WaitsFor::Batch(_) | WaitsFor::Key => {
+                    self.store.rt.blocked.answer(client, Reply::Refused(Refusal::GoneBeforeReplicated), out)
+                }
+                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.store, client, out),
+                WaitsFor::Nodes => {}
+            }
+        }
+        self.store.flush_jobs();
+        self.store.forget_policies();
+        self.store.flushed();
+        self.broadcast(&Lifecycle::Flushed, out);
+    }
+}

@@ -1,0 +1,279 @@
+//! What other nodes say: who may say it, and which duty it is for.
+
+use crate::bus::{Extension, Header, Matching, Message, Notice};
+use crate::engine::Engine;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::{ClientId, Via};
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::Order;
+use crate::engine::api::request::topics::ReadKept;
+use crate::engine::cluster::Heartbeat;
+use crate::engine::delivery::patterns;
+use crate::engine::delivery::routing::transfer;
+use crate::engine::features::history::read;
+use crate::engine::features::qconf::gossip;
+use crate::engine::features::query::{dashboard, global};
+use crate::engine::features::topics::fan_out;
+use crate::engine::features::{fencing, prepared};
+use crate::engine::replication::copy::Confirm;
+use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer};
+use crate::types::{Filter, FilterError, JobId, NodeIndex};
+
+impl Engine {
+    /// Takes in one message. What strangers say is ignored, but for the messages by which they become members.
+    pub(crate) fn message(&mut self, via: Via, header: &Header, message: Message<'_>, out: &mut Effects) {
+        self.store.nodes.received();
+        if let Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } = message {
+            return self.heartbeat_message(via, header, &message, out);
+        }
+        let Some(sender) = self.store.nodes.sender(&header.sender) else { return };
+        match message {
+            Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {}
+            Message::Fail { node } => self.fail_message(sender, node, out),
+            Message::ReplJob { job, no_reply: false } => {
+                self.replicator.repl_job(&mut self.store, sender, job, Confirm::Kept, out)
+            }
+            Message::ReplJob { job, no_reply: true } => {
+                self.replicator.repl_job(&mut self.store, sender, job, Confirm::No, out)
+            }
+            Message::ReplJobs { first, others } => {
+                self.replicator.repl_jobs(&mut self.store, sender, &first, &others, out)
+            }
+            Message::GotJobs { jobs } => self.replicator.got_jobs(&mut self.store, sender, &jobs, out),
+            Message::SyncJob { job } => {
+                self.replicator.repl_job(&mut self.store, sender, job, Confirm::OnDisk, out)
+            }
+            Message::LostJobs => self.replicator.lost_jobs(&mut self.store, sender),
+            Message::Trace { job, left, extras } => {
+                outcome::outcome_message(&mut self.store, job, left, &extras)
+            }
+            Message::AskEnd { job } => outcome::ask_end(&mut self.store, sender, job, out),
+            Message::AskKey { key, question, job, adds } => {
+                self.searches.ask_key(&mut self.store, sender, key, question, (job, adds), out);
+            }
+            Message::KeyIs { key, question, answer, job } => {
+                self.searches.key_is(
+                    &mut self.store,
+                    &mut self.replicator,
+                    sender,
+                    key,
+                    question,
+                    answer,
+                    job.as_deref(),
+                    out,
+                );
+            }
+            Message::HeldBack { job, pause, totals } => {
+                arbitration::held_back_message(&mut self.store, sender, job, pause, totals, out);
+            }
+            Message::Notice { job, notice } => self.notice(sender, job, notice, out),
+            Message::Pause { queue, input, output } => {
+                arbitration::pause_message(&mut self.store, &queue, input, output)
+            }
+            Message::Holders { job, nodes } => ack::holders(&mut self.store, sender, job, &nodes, out),
+            Message::Cancelled { jobs } => self.store.jobs_were_cancelled(&jobs),
+            Message::AskKept { .. }
+            | Message::Kept { .. }
+            | Message::AskFigures { .. }
+            | Message::Figures { .. }
+            | Message::AskPiece { .. }
+            | Message::Piece { .. }
+            | Message::Order { .. }
+            | Message::OrderDone { .. }
+            | Message::NeedMatches { .. }
+            | Message::Commit { .. }
+            | Message::PolicyDigests { .. }
+            | Message::Policies { .. } => self.feature_message(sender, message, out),
+            Message::AskNames { .. }
+            | Message::Names { .. }
+            | Message::NeedJobs { .. }
+            | Message::YourJobs { .. }
+            | Message::TakeJobs { .. }
+            | Message::LackJobs { .. }
+            | Message::HaveJobs { .. }
+            | Message::Group { .. }
+            | Message::Match { .. } => self.delivery_message(sender, message, out),
+        }
+    }
+
+    /// PING, PONG and MEET may come from strangers, too.
+    fn heartbeat_message(&mut self, via: Via, header: &Header, message: &Message<'_>, out: &mut Effects) {
+        match message {
+            Message::Ping { gossip } => self.heartbeat(via, header, Heartbeat::Ping, gossip, out),
+            Message::Meet { gossip } => self.heartbeat(via, header, Heartbeat::Meet, gossip, out),
+            Message::Pong { gossip } => {
+                self.heartbeat(via, header, Heartbeat::Pong, gossip, out);
+                if let Some(sender) = self.store.nodes.sender(&header.sender) {
+                    gossip::compare_policies(&mut self.store, sender, out);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn notice(&mut self, sender: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
+        match notice {
+            Notice::GotJob => self.replicator.got_job(&mut self.store, sender, job, out),
+            Notice::Enqueue { delay } => {
+                arbitration::enqueue_message(&mut self.store, sender, job, delay, out)
+            }
+            Notice::Queued { counts, totals } => {
+                arbitration::queued_message(&mut self.store, sender, job, counts, totals, out)
+            }
+            Notice::SetAck { nodes_known, digest, done } => {
+                if done && self.store.jobs.extras_bytes() > 0 {
+                    fan_out::replicate_fan_out(&mut self.store, &self.replicator, &job);
+                }
+                self.replicator.set_ack(&mut self.store, sender, job, nodes_known, digest, done, out);
+            }
+            Notice::WillQueue => arbitration::will_queue(&mut self.store, sender, job, out),
+            Notice::GotAck { known } => ack::got_ack(&mut self.store, sender, job, known, out),
+            Notice::DelJob => self.replicator.del_job_message(&mut self.store, job, out),
+            Notice::Working => arbitration::working_message(&mut self.store, sender, job, out),
+        }
+    }
+
+    #[inline(never)]
+    fn feature_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        match message {
+            Message::AskKept { question, queue, from, to, count, filter } => {
+                // A filter that only a later version can read lets nothing pass.
+                if let Ok(filter) = read_filter(&filter) {
+                    let request = ReadKept { queue: &queue, from, to, count, filter };
+                    read::ask_kept(&mut self.store, sender, question, &request, out);
+                }
+            }
+            Message::Kept { question: 0, jobs, .. } => {
+                jobs.iter().for_each(|(job, row)| self.extension(sender, *job, row, out))
+            }
+            Message::Kept { question, whole, jobs } => {
+                if let Some(page) =
+                    self.features.readings.kept_message(&mut self.store, sender, question, whole, jobs, out)
+                {
+                    self.features.replays.replay_page(
+                        &mut self.store,
+                        &mut self.replicator,
+                        &mut self.searches,
+                        page,
+                        out,
+                    );
+                }
+            }
+            Message::PolicyDigests { digests } => {
+                gossip::policy_digests(&mut self.store, sender, &digests, out)
+            }
+            Message::Policies { rows } => gossip::policies_message(&mut self.store, &rows),
+            Message::AskFigures { question, queue, after, count } => {
+                global::ask_figures(&mut self.store, sender, question, queue.as_deref(), (after, count), out);
+            }
+            Message::Figures { question, whole, queues } => {
+                self.features.questions.figures_message(
+                    &mut self.store,
+                    sender,
+                    question,
+                    whole,
+                    queues,
+                    out,
+                );
+            }
+            Message::AskPiece { question, cursor, search } => {
+                dashboard::ask_piece_message(
+                    &mut self.store,
+                    sender,
+                    question,
+                    cursor,
+                    search.as_deref(),
+                    out,
+                );
+            }
+            Message::Piece { question, piece } => {
+                out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece.to_static()) });
+            }
+            Message::Order { number, ends, search } => {
+                let order = if ends { Order::End } else { Order::Queue };
+                self.features.bulk.bulk_message(
+                    &mut self.store,
+                    &mut self.replicator,
+                    sender,
+                    number,
+                    order,
+                    &search,
+                    out,
+                );
+            }
+            Message::OrderDone { number, jobs } => {
+                self.features.bulk.count_message(&mut self.store, sender, number, jobs, out)
+            }
+            Message::NeedMatches { queue, filter } => {
+                self.features.shipments.need_matches(&mut self.store, sender, &queue, &filter)
+            }
+            Message::Commit { jobs } => {
+                prepared::commit_message(&mut self.store, &mut self.replicator, &jobs, out)
+            }
+            _ => unreachable!("the other messages are for the lower layers"),
+        }
+    }
+
+    fn extension(&mut self, sender: NodeIndex, job: JobId, row: &[u8], out: &mut Effects) {
+        match Extension::parse(row) {
+            None => {}
+            Some(Extension::Failures(told)) => self.store.failures_message(job, &told),
+            Some(Extension::Lease(left)) => {
+                arbitration::lease_message(&mut self.store, sender, job, left, out)
+            }
+            Some(Extension::InTransit) => arbitration::in_transit_message(&mut self.store, job),
+            Some(Extension::Ended(why)) => self.store.note_end_reason(&job, why),
+            Some(Extension::Outcome { left, extras }) => {
+                outcome_transfer::outcome_offered(&mut self.store, sender, job, left, &extras, out)
+            }
+            Some(Extension::OutcomeStored { is_new }) => self.replicator.outcome_stored(sender, job, is_new),
+            Some(Extension::Forward { request, command }) => fencing::forward_message(
+                &mut self.store,
+                &mut self.replicator,
+                sender,
+                job,
+                request,
+                &command,
+                out,
+            ),
+            Some(Extension::Forwarded { request, result }) => {
+                self.features.forwards.forwarded_message(&mut self.store, sender, request, &result, out)
+            }
+            Some(Extension::PermitsExhausted(queue)) => {
+                self.delivery.permits_exhausted(&mut self.store, &queue, out)
+            }
+        }
+    }
+
+    /// Messages by which jobs reach their workers.
+    fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        match message {
+            Message::AskNames { prefix } => patterns::ask_names(&mut self.store, sender, &prefix, out),
+            Message::Names { prefix, names } => self.delivery.names_message(&prefix, names),
+            Message::NeedJobs { queue, count } => {
+                self.delivery.need_jobs(&mut self.store, sender, &queue, count, out)
+            }
+            Message::YourJobs { jobs } => {
+                self.delivery.your_jobs(&mut self.store, &mut self.replicator, sender, jobs, out)
+            }
+            Message::TakeJobs { jobs } => self.delivery.take_jobs(&mut self.store, sender, &jobs, out),
+            Message::LackJobs { jobs } => transfer::lack_jobs(&mut self.store, sender, &jobs, out),
+            Message::HaveJobs { queue } => self.delivery.have_jobs(&mut self.store, sender, &queue, out),
+            Message::Group(word) => {
+                self.delivery.group_message(&mut self.store, &mut self.replicator, sender, *word, out)
+            }
+            Message::Match { queue, word: Matching::InUse } => {
+                self.features.subscriptions.subscription_is_in_use(&mut self.store, &queue)
+            }
+            Message::Match { queue, word } => {
+                self.delivery.match_message(&mut self.store, sender, &queue, word, out)
+            }
+            _ => unreachable!("the caller has handled the others"),
+        }
+    }
+}
+
+/// The filter of a message. An empty text is none.
+fn read_filter(text: &[u8]) -> Result<Option<Filter>, FilterError> {
+    if text.is_empty() { Ok(None) } else { Filter::parse(text).map(Some) }
+}

@@ -1,0 +1,148 @@
+//! Where the two halves of the engine meet: the cluster half (`cluster/`) gets what happened to links and what operators want,
+//! and the job half acts on what the cluster half tells it about nodes.
+
+use std::net::SocketAddr;
+
+use rand::Rng as _;
+
+use crate::bus::{Features, Gossip, Header};
+use crate::engine::Engine;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::{ClientId, LinkId, Via};
+use crate::engine::api::reply::{ClusterInfo, Refusal, Reply};
+use crate::engine::api::request::ClusterRequest;
+use crate::engine::cluster::{self, Cluster, Heartbeat, Turn};
+use crate::engine::runtime::Runtime;
+use crate::engine::runtime::event::Lifecycle;
+use crate::engine::store::Store;
+use crate::types::{NodeId, NodeIndex, UnixMillis};
+
+impl Engine {
+    /// Lets the cluster half take in something, and acts on what came of it.
+    fn in_cluster<T>(&mut self, out: &mut Effects, act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T) -> T {
+        let Store { rt: Runtime { now, settings, rng: chance, .. }, nodes, .. } = &mut self.store;
+        let result = act(nodes, &mut Turn { now: *now, settings, chance, out });
+        self.store.note_able_nodes();
+        self.deliver_events(out);
+        for event in self.store.nodes.take_events() {
+            let event = match event {
+                cluster::Event::Back(node) => Lifecycle::NodeBack(node),
+                cluster::Event::Answers(node) => Lifecycle::NodeAnswers(node),
+                cluster::Event::MeetsAgain(node) => Lifecycle::NodeMeetsAgain(node),
+                cluster::Event::Failed(node) => Lifecycle::NodeFailed(node),
+                cluster::Event::Forgotten(node) => Lifecycle::NodeForgotten(node),
+            };
+            self.broadcast(&event, out);
+        }
+        self.store.rt.work_by(self.store.nodes.next_deadline().unwrap_or(UnixMillis::NEVER));
+        result
+    }
+
+    pub(crate) fn link_up(&mut self, link: LinkId, out: &mut Effects) {
+        self.in_cluster(out, |nodes, turn| nodes.link_opened(link, turn));
+    }
+
+    pub(crate) fn link_down(&mut self, link: LinkId, out: &mut Effects) {
+        self.in_cluster(out, |nodes, turn| nodes.link_closed(link, turn));
+    }
+
+    pub(crate) fn meet_seeds(&mut self, seeds: Vec<SocketAddr>, out: &mut Effects) {
+        self.in_cluster(out, |nodes, turn| nodes.meet_seeds(seeds, turn));
+    }
+
+    /// A PING, PONG or MEET.
+    pub(crate) fn heartbeat(
+        &mut self,
+        via: Via,
+        header: &Header,
+        heartbeat: Heartbeat,
+        gossip: &[Gossip],
+        out: &mut Effects,
+    ) {
+        self.in_cluster(out, |nodes, turn| nodes.heartbeat(via, header, heartbeat, gossip, turn));
+    }
+
+    /// FAIL.
+    pub(crate) fn fail_message(&mut self, sender: NodeIndex, failing: NodeId, out: &mut Effects) {
+        self.in_cluster(out, |nodes, turn| nodes.fail_message(sender, failing, turn));
+    }
+
+    /// Lets the cluster half do what is due.
+    pub(crate) fn tick_nodes(&mut self, out: &mut Effects) {
+        if self.store.nodes.next_deadline().is_some_and(|at| at <= self.store.rt.now) {
+            self.in_cluster(out, |nodes, turn| nodes.tick(turn));
+        }
+    }
+
+    /// The commands of the family CLUSTER.
+    pub(crate) fn cluster(&mut self, client: ClientId, request: ClusterRequest, out: &mut Effects) {
+        let done = |result: Result<(), Refusal>| result.map_or_else(Reply::Refused, |()| Reply::Ok);
+        let reply = match request {
+            ClusterRequest::Nodes => Reply::Nodes(Box::new(self.store.nodes_shown())),
+            ClusterRequest::Meet { ip, port, bus_port } => {
+                done(self.in_cluster(out, |nodes, turn| nodes.meet(ip, port, bus_port, turn)))
+            }
+            ClusterRequest::MyId => Reply::NodeId(self.store.nodes.me()),
+            ClusterRequest::Info => Reply::ClusterInfo(Box::new(self.cluster_info())),
+            ClusterRequest::SaveConfig => {
+                self.store.nodes.must_be_saved();
+                Reply::Ok
+            }
+            ClusterRequest::Forget { id } => done(self.in_cluster(out, |nodes, turn| nodes.forget(id, turn))),
+            ClusterRequest::Reset { hard } => {
+                self.reset(hard, out);
+                Reply::Ok
+            }
+            ClusterRequest::IsLeaving => Reply::Leaving(self.store.nodes.is_leaving()),
+            ClusterRequest::SetLeaving(leaving) => {
+                self.in_cluster(out, |nodes, turn| nodes.set_leaving(leaving, turn));
+                if leaving {
+                    tracing::info!(
+                        "this node is leaving: it gives its {} jobs to the others",
+                        self.job_count()
+                    );
+                }
+                self.broadcast(&Lifecycle::Leaving(leaving), out);
+                Reply::Ok
+            }
+        };
+        // Nobody is told OK about a change that a restart would forget, so the table goes to disk first.
+        self.store.save_changed_nodes(out);
+        out.reply(client, reply);
+    }
+
+    /// Removes all other nodes and all jobs.
+    fn reset(&mut self, hard: bool, out: &mut Effects) {
+        self.flush(out);
+        let me = hard.then(|| self.new_node_id());
+        self.in_cluster(out, |nodes, turn| nodes.reset(me, turn));
+        self.replicator.reset_repair(&mut self.store);
+    }
+
+    fn new_node_id(&mut self) -> NodeId {
+        let mut bytes = [0; 20];
+        self.store.rt.ids.fill_bytes(&mut bytes);
+        NodeId::from_bytes(bytes)
+    }
+
+    /// What the driver writes into the header of every frame that it sends.
+    pub fn header(&self) -> Header {
+        let features = if self.store.has_file() { Features::ALL } else { Features::OURS };
+        self.store.nodes.header(&self.store.rt.settings, features)
+    }
+
+    /// What CLUSTER INFO tells.
+    pub fn cluster_info(&self) -> ClusterInfo {
+        let moves = self.delivery.transfers();
+        ClusterInfo {
+            matching_sent: moves.messages,
+            jobs_came: moves.came,
+            jobs_went: moves.went,
+            ..self.store.nodes.info()
+        }
+    }
+
+    pub(crate) fn hello(&self) -> Reply {
+        Reply::Hello { me: self.store.nodes.me(), nodes: self.store.nodes.hello(&self.store.rt.settings) }
+    }
+}

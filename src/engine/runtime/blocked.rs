@@ -1,0 +1,99 @@
+//! The clients that wait for a reply: one registry for all commands that block.
+//!
+//! A client is in it from the step that defers its reply until it is answered or disconnects, so it gets one reply at most.
+
+use std::collections::BTreeSet;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use super::handles::JobIndex;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::Reply;
+use crate::types::UnixMillis;
+
+/// What a client waits for. It names the owner that answers, and that owner's handle for the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaitsFor {
+    /// GETJOB: a job, in this slot of the waiting workers.
+    Job(u32),
+    /// ADDJOB: the replicas of its job.
+    Replicas(JobIndex),
+    /// ADDJOBS: the replicas of the batch with this number.
+    Batch(u64),
+    /// DEDUP, SHOW KEY and CANCEL KEY: the search for a key.
+    Key,
+    /// WAITJOB: the end of jobs.
+    Outcomes,
+    /// The replies of other nodes. The scatter-gather round runs to its end even if the client disconnects.
+    Nodes,
+}
+
+/// All blocked clients.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    clients: HashMap<ClientId, (WaitsFor, UnixMillis), FixedState>,
+    deadlines: BTreeSet<(UnixMillis, ClientId)>,
+}
+
+impl Blocked {
+    pub(crate) fn new(seed: u64) -> Blocked {
+        Blocked { clients: HashMap::with_hasher(FixedState::with_seed(seed)), deadlines: BTreeSet::new() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.clients.len()
+    }
+
+    pub(crate) fn waits_for(&self, client: ClientId) -> Option<WaitsFor> {
+        self.clients.get(&client).map(|(what, _)| *what)
+    }
+
+    /// The client waits until its owner answers.
+    pub(crate) fn insert(&mut self, client: ClientId, what: WaitsFor) {
+        self.insert_until(client, what, UnixMillis::NEVER);
+    }
+
+    /// The same, but the owner is told when the deadline has passed. The caller announces the deadline with `work_by`.
+    pub(crate) fn insert_until(&mut self, client: ClientId, what: WaitsFor, deadline: UnixMillis) {
+        if let Some((_, before)) = self.clients.insert(client, (what, deadline)) {
+            self.deadlines.remove(&(before, client));
+        }
+        if !deadline.is_never() {
+            self.deadlines.insert((deadline, client));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, client: ClientId) -> Option<WaitsFor> {
+        let (what, deadline) = self.clients.remove(&client)?;
+        if !deadline.is_never() {
+            self.deadlines.remove(&(deadline, client));
+        }
+        Some(what)
+    }
+
+    /// Replies to a client, unless it has disconnected or has its reply.
+    pub(crate) fn answer(&mut self, client: ClientId, reply: Reply, out: &mut Effects) {
+        if self.remove(client).is_some() {
+            out.reply(client, reply);
+        }
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// Takes out a client whose deadline has passed. Its owner must reply, or block it again.
+    pub(crate) fn pop_overdue(&mut self, now: UnixMillis) -> Option<(ClientId, WaitsFor)> {
+        let (_, client) = *self.deadlines.first().filter(|(at, _)| *at <= now)?;
+        Some((client, self.remove(client)?))
+    }
+
+    /// All blocked clients, in the order of their IDs.
+    pub(crate) fn all(&self) -> Vec<(ClientId, WaitsFor)> {
+        let mut all: Vec<_> = self.clients.iter().map(|(client, (what, _))| (*client, *what)).collect();
+        all.sort_unstable_by_key(|(client, _)| *client);
+        all
+    }
+}

@@ -1,0 +1,68 @@
+//! Events: how a lower layer reports to the layers above it, which it cannot call.
+//!
+//! The router delivers them in order before the step writes its log records. Plain ADDJOB, GETJOB and ACKJOB emit none.
+
+use super::handles::QueueId;
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::OnceAdded;
+use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// Something that one owner above has to act on.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// Every owner hears of it.
+    Lifecycle(Lifecycle),
+    /// A prepared job, or one for a topic, was to be queued.
+    ParkedJobDue(JobId),
+    /// A job that was created then, and prepared for `first`, is committed or has ended.
+    PreparedJobResolved { job: JobId, queue: Box<[u8]>, created: UnixMillis, first: Millis },
+    /// This node is leaving, and has recorded the outcome of a job.
+    OutcomeRecorded(JobId),
+    /// Another node has told of a binding, which jobs of this node may have missed.
+    BindingLearned,
+    /// A holder has lost its replica of a job, and was sent another.
+    ReplicasRequested,
+    /// The job for a key has its replicas.
+    KeyedJobCreated { key: KeyMark, job: JobId },
+    /// The job for a key cannot be created.
+    KeyedJobRefused { key: KeyMark, why: Refusal },
+    /// A request for a unique job is settled, and a feature waits for that.
+    UniqueJobSettled { origin: OnceAdded, result: Result<JobId, Refusal> },
+    /// The coordinator of this queue has learned of a job from its replica.
+    Offered(QueueId),
+    /// A job that a client waits for has ended.
+    JobEnded(JobId),
+    /// Another node holds a job that a client waits for, and the job has not ended.
+    JobIsOpen(JobId),
+    /// The queues that this name stands for were purged.
+    Purged(Box<[u8]>),
+    /// Another node has changed this schedule.
+    ScheduleChanged(Box<[u8]>),
+}
+
+/// What concerns every owner. Each matches on it without a wildcard, so a new one forces a decision in each.
+#[derive(Debug)]
+pub(crate) enum Lifecycle {
+    /// A member can be talked to again: it answers on a new link, or after it was taken for failing.
+    NodeBack(NodeIndex),
+    /// A member has answered on a new link for the first time, so its features are known.
+    NodeAnswers(NodeIndex),
+    /// A member had forgotten this node, with all that this node said meanwhile, and introduces itself again.
+    NodeMeetsAgain(NodeIndex),
+    /// A majority takes a member for failing.
+    NodeFailed(NodeIndex),
+    /// Owners must drop their references to the node. The repair scan frees its row afterwards.
+    NodeForgotten(NodeIndex),
+    /// The repair scan begins to tell these members what they missed.
+    CatchingUp(NodeSet),
+    /// The set of nodes that can coordinate queues has changed.
+    CoordinatorsChanged,
+    /// This node begins to leave the cluster, or stays after all.
+    Leaving(bool),
+    /// The policy of some queues has changed.
+    PolicyChanged,
+    /// The node table or the append-only file has been loaded.
+    Restored,
+    /// All jobs, queues and policies are gone.
+    Flushed,
+}

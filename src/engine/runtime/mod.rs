@@ -1,0 +1,51 @@
+//! What every layer above needs: the time, randomness, blocked clients, events, and scatter-gather.
+
+pub(crate) mod blocked;
+pub(crate) mod event;
+pub(crate) mod gather;
+pub(crate) mod handles;
+
+use std::collections::VecDeque;
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use crate::engine::api::settings::EngineSettings;
+use crate::types::UnixMillis;
+use blocked::Blocked;
+use event::Event;
+
+/// The surroundings of a step.
+pub(crate) struct Runtime {
+    pub(crate) settings: EngineSettings,
+    pub(crate) now: UnixMillis,
+    /// Cryptographic, for job and node IDs, which nobody must be able to guess.
+    pub(crate) ids: StdRng,
+    /// For everything else, so that one more draw here does not change every ID of a test.
+    pub(crate) rng: StdRng,
+    pub(crate) blocked: Blocked,
+    /// What the router has yet to deliver, in order.
+    pub(crate) events: VecDeque<Event>,
+    /// Until then there is no background work to do.
+    pub(crate) work_at: UnixMillis,
+}
+
+impl Runtime {
+    /// Returns the runtime, and the seed for hash tables.
+    pub(crate) fn new(settings: EngineSettings, seed: [u8; 32], now: UnixMillis) -> (Runtime, u64) {
+        // Any other seed will do for the second generator, as long as it follows from the first.
+        let (mut ids, rng) = (StdRng::from_seed(seed), StdRng::from_seed(seed.map(|byte| !byte)));
+        let table_seed = ids.next_u64();
+        let blocked = Blocked::new(table_seed);
+        (
+            Runtime { settings, now, ids, rng, blocked, events: VecDeque::new(), work_at: UnixMillis::NEVER },
+            table_seed,
+        )
+    }
+
+    /// There is background work that must go on at this time, if not before.
+    #[inline]
+    pub(crate) fn work_by(&mut self, at: UnixMillis) {
+        self.work_at = self.work_at.min(at);
+    }
+}

@@ -1,0 +1,79 @@
+//! Recounting everything that is kept twice. For tests, simulations and DEBUG; linear in all jobs.
+
+use std::collections::BTreeMap;
+
+use super::Store;
+use super::lifecycle::due::next_awake;
+use super::phase::Phase;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::types::NodeIndex;
+
+impl Store {
+    /// Compares index, slab, lanes, timers, nodes and the memory account with each other.
+    pub(crate) fn audit_store(&self) -> Result<(), String> {
+        self.jobs.audit()?;
+        self.outcomes.audit()?;
+        self.wheel.audit(&self.jobs)?;
+        self.nodes.audit()?;
+
+        self.audit_tenants()?;
+        let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
+        let mut queued_of: BTreeMap<u32, usize> = BTreeMap::new();
+        let mut bytes = 0;
+        let mut in_phase = [0; Phase::ALL.len()];
+        for (index, job) in self.jobs.iter() {
+            bytes += job.heap_bytes();
+            in_phase[job.phase as usize] += 1;
+            if job.queue != QueueId::NONE {
+                let (jobs, in_flight) = jobs_of.entry(job.queue.0).or_default();
+                *jobs += 1;
+                *in_flight += u32::from(job.is_in_flight());
+            }
+            if job.phase == Phase::Queued {
+                *queued_of.entry(job.queue.0).or_default() += 1;
+            }
+            self.audit_job(index)?;
+        }
+        if bytes != self.memory.jobs {
+            return Err(format!("jobs hold {bytes} bytes, {} are accounted", self.memory.jobs));
+        }
+        if in_phase != self.in_phase {
+            return Err(format!("jobs by state: {:?} counted, {in_phase:?} exist", self.in_phase));
+        }
+        for member in self.jobs.groups().placeholders() {
+            jobs_of.entry(member.group.queue.0).or_default().0 += 1;
+        }
+        self.queues.audit(|name| jobs_of.get(&name.0).copied().unwrap_or_default())?;
+        for slot in 0..self.queues.slots() {
+            let Some((name, queue)) = self.queues.slot(slot) else { continue };
+            queue.audit(&self.jobs)?;
+            let queued = queued_of.get(&name.0).copied().unwrap_or(0);
+            if queue.len() != queued {
+                return Err(format!("queue {slot} counts {} jobs, {queued} are queued", queue.len()));
+            }
+        }
+        Ok(())
+    }
+
+    fn audit_job(&self, index: JobIndex) -> Result<(), String> {
+        let job = &self.jobs[index];
+        let must_wake = next_awake(job);
+        // What should have been done already is done at once.
+        if job.awake_at > must_wake.max(self.rt.now) {
+            return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at));
+        }
+        if let Some(node) = job.replicas.named().iter().find(|node| !self.nodes.has_row(*node)) {
+            return Err(format!("job {} names {node:?}, whose row is free", job.id));
+        }
+        let waits = job.phase == Phase::Replicating;
+
+        let keeps_nothing = !job.holders().contains(NodeIndex::MYSELF) && !waits && !job.is_dummy();
+        if keeps_nothing {
+            return Err(format!("job {} is held here, but not by its own list", job.id));
+        }
+        if job.phase == Phase::Queued && self.queues.queue(job.queue).is_none() {
+            return Err(format!("job {} is queued in a queue that does not exist", job.id));
+        }
+        Ok(())
+    }
+}

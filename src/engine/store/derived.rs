@@ -1,0 +1,27 @@
+//! Queues and jobs that the server derives from others: dead letters, and the status checks of prepared jobs.
+
+use crate::types::Extras;
+use crate::types::extras::{ATTRIBUTES, DEAD_LETTER, Pairs};
+
+/// What is appended to the name of a queue for its dead letters, unless `dead-queue` says otherwise.
+pub(crate) const DEAD_SUFFIX: &[u8] = b".dead";
+/// The same for its status checks.
+pub(crate) const CHECK_SUFFIX: &[u8] = b".check";
+/// The attribute of a status check that names the prepared job.
+pub(crate) const CHECKED_JOB: &[u8] = b"prepared-job";
+
+/// The suffix by which the server may have derived this name from that of another queue.
+pub(crate) fn derived_suffix(queue: &[u8]) -> Option<&'static [u8]> {
+    [DEAD_SUFFIX, CHECK_SUFFIX].into_iter().find(|suffix| queue.ends_with(suffix))
+}
+
+/// Whether a job with these extras is a dead letter or a status check.
+pub(crate) fn is_derived(extras: &Extras<'_>) -> bool {
+    extras.get(DEAD_LETTER).is_some()
+        || Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).any(|(name, _)| name == CHECKED_JOB)
+}
+
+/// The queue in which a dead letter was a job.
+pub(crate) fn dead_letter_source<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
+    Pairs::new(extras.get(DEAD_LETTER)?).find(|(name, _)| *name == b"from").map(|(_, queue)| queue)
+}

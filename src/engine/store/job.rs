@@ -1,0 +1,333 @@
+//! The record that a node keeps of a job.
+//!
+//! This file knows what is in a record and what it costs. It does not know where records live
+//! (`job_table`), when they are looked at again (`timer_wheel`), nor in which order they wait (`queue`);
+//! each of those keeps one field here: its own `Links`, `awake_at` and `ticket`.
+
+use super::phase::Phase;
+use super::replica_set::ReplicaSet;
+use crate::engine::api::request::states::JobState;
+use crate::engine::runtime::handles::QueueId;
+use crate::types::{Body, Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
+
+/// The shortest time that a holder waits which is not the one to act. RC1 knows no shorter RETRY, and a safety net that is
+/// drawn before an answer can come delivers a waiting job again and again.
+pub(crate) const SHORTEST_PATIENCE: Millis = Millis(1000);
+
+/// What this node knows of one job.
+///
+/// The fields are laid out as written: first what index, queue and wheel look at, so that they find it in
+/// neighbouring cache lines. With a million jobs, the time of most operations is the time to fetch those.
+#[derive(Clone, Debug)]
+#[repr(C)]
+pub(crate) struct Job {
+    /// The identity; the key of the job table.
+    pub(crate) id: JobId,
+    /// When it was created, and the first half of its place in the queue's order.
+    pub(crate) ctime: Ctime,
+    /// When the job must next be looked at: its place in the wheel, which alone writes it. NEVER: not in it.
+    pub(crate) awake_at: UnixMillis,
+    /// Neighbours in the wheel's slot. Only the wheel looks at them.
+    pub(crate) links: Links,
+    /// Place in the queue's lanes, which alone write it; [`Job::NO_TICKET`] when in none.
+    pub(crate) ticket: u32,
+    /// Where it is in its life.
+    pub(crate) phase: Phase,
+    /// Copies asked for; a cluster has fewer nodes than this can count.
+    pub(crate) replicate: u8,
+    /// What this node has told, and will tell, the others about it.
+    pub(crate) flags: JobFlags,
+    /// When it goes (back) to its queue unless it is acknowledged first; NEVER: not by itself.
+    pub(crate) requeue_at: UnixMillis,
+    /// When it is forgotten, acknowledged or not.
+    pub(crate) expires_at: UnixMillis,
+    /// The nodes that hold it.
+    pub(crate) replicas: ReplicaSet,
+    /// The bytes that the producer gave.
+    pub(crate) body: Body,
+    /// Time before the first queueing, as given.
+    pub(crate) delay: Span32,
+    /// Time between queueings; zero: at most once.
+    pub(crate) retry: Span32,
+    /// The queue it belongs to.
+    pub(crate) queue: QueueId,
+    /// How often a worker gave it back.
+    pub(crate) nacks: u16,
+    /// How often it was queued again without a NACK, as far as this node knows.
+    pub(crate) additional_deliveries: u16,
+}
+
+// A million jobs are 120 MB of records. Whoever adds a field: will a side table do? Then fix the table in
+// docs/internals/storage.md, "Job store".
+const _: () = assert!(size_of::<Job>() == 120);
+const _: () = assert!(size_of::<Option<Job>>() == 120);
+
+impl Job {
+    /// Whether an image of this job would tell another node nothing new: that node has a copy, and the job has got no further
+    /// holders. An at-most-once job always travels whole, since its sender forgets it. So does a job whose time has run
+    /// out before: the other node may have lost its copy, and have no link to say so.
+    pub(super) fn is_known_in_full_at(&self, node: NodeIndex) -> bool {
+        self.replicas.confirmed().contains(node)
+            && self.holders().len() <= u32::from(self.replicate)
+            && !self.is_at_most_once()
+            && self.additional_deliveries == 0
+    }
+
+    /// The ticket of a job that waits in no queue.
+    pub(crate) const NO_TICKET: u32 = 0;
+
+    /// An active record that nobody else holds, that waits for nothing, never expires, and is in no queue.
+    pub(crate) fn new(id: JobId, ctime: Ctime, queue: QueueId, body: Body) -> Job {
+        Job {
+            id,
+            ctime,
+            awake_at: UnixMillis::NEVER,
+            requeue_at: UnixMillis::NEVER,
+            expires_at: UnixMillis::NEVER,
+            replicas: ReplicaSet::NONE,
+            body,
+            delay: Span32::ZERO,
+            retry: Span32::ZERO,
+            queue,
+            links: Links::NONE,
+            ticket: Job::NO_TICKET,
+            replicate: 1,
+            nacks: 0,
+            additional_deliveries: 0,
+            phase: Phase::Standby,
+            flags: JobFlags::NONE,
+        }
+    }
+
+    /// When a delay that counts from the creation is over. Creation times never go back, so they are ahead of a clock
+    /// that was set back while the process was down: then it counts from `now`.
+    pub(crate) fn end_of_delay(&self, now: UnixMillis) -> UnixMillis {
+        self.ctime.millis().min(now) + self.delay.millis()
+    }
+
+    /// The sort key of queues.
+    pub(crate) fn order(&self) -> (Ctime, JobId) {
+        (self.ctime, self.id)
+    }
+
+    /// Whether the job may be delivered only once: its RETRY is 0.
+    pub(crate) fn is_at_most_once(&self) -> bool {
+        self.retry == Span32::ZERO
+    }
+
+    /// Whether another node may hold a copy.
+    pub(crate) fn is_shared(&self) -> bool {
+        !self.holders().without(NodeSet::only(NodeIndex::MYSELF)).is_empty()
+    }
+
+    /// Whether the job has anything that only some jobs have.
+    pub(crate) fn has_extras(&self) -> bool {
+        self.flags.contains(JobFlags::EXTRAS)
+    }
+
+    /// Whether fewer nodes have confirmed their copy than the producer wanted. Nobody copies an at-most-once job.
+    pub(crate) fn lacks_copies(&self) -> bool {
+        self.phase != Phase::Ended
+            && !self.is_at_most_once()
+            && self.replicas.confirmed().len() < u32::from(self.replicate)
+    }
+
+    /// Whether a worker that got the job from this node may still be at it.
+    pub(crate) fn is_leased(&self, now: UnixMillis) -> bool {
+        self.phase == Phase::Leased && !self.is_at_most_once() && self.requeue_at > now
+    }
+
+    /// Whether a worker has the job through this node. The queue table counts these jobs.
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.phase == Phase::Leased
+    }
+
+    #[inline]
+    pub(crate) fn state(&self) -> JobState {
+        self.phase.state()
+    }
+
+    /// The nodes that may hold a replica.
+    #[inline]
+    pub(crate) fn holders(&self) -> NodeSet {
+        self.replicas.holders()
+    }
+
+    /// The flags for the append-only file. There DELIVERED means that a worker may have the job now.
+    pub(super) fn stored_flags(&self) -> u8 {
+        let mut flags = self.flags;
+        if self.phase != Phase::Leased && !self.is_at_most_once() {
+            flags.remove(JobFlags::DELIVERED);
+        }
+        flags.0 as u8 | if self.phase.is_held() { JobFlags::HELD_IN_FILES } else { 0 }
+    }
+
+    /// Whether the job waits for copies that must be on disks.
+    pub(crate) fn waits_for_disks(&self) -> bool {
+        self.phase == Phase::Replicating && self.flags.contains(JobFlags::ON_DISK)
+    }
+
+    /// How long a holder waits that is not the one to act: the retry time, but not less than the shortest patience.
+    pub(crate) fn patience(&self) -> Millis {
+        let retry = self.retry.millis();
+        if self.is_shared() { retry.max(SHORTEST_PATIENCE) } else { retry }
+    }
+
+    /// Whether the record only stands for the acknowledgement of a job that this node does not know.
+    pub(crate) fn is_dummy(&self) -> bool {
+        self.queue == QueueId::NONE && self.holders().is_empty()
+    }
+
+    /// What the job counts against the memory limit, in bytes: record, body, index and queue entry.
+    ///
+    /// A function of the body alone, so that what is added for a job is what is subtracted for it later,
+    /// on every machine and with every allocator. Blocks are counted as glibc rounds them.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let body = match &self.body {
+            Body::Small(bytes) => block_bytes(bytes.len()),
+            Body::Shared(bytes) => SHARED_BODY_BYTES + block_bytes(bytes.len()),
+        };
+        size_of::<Job>() + INDEX_BYTES + QUEUE_ENTRY_BYTES + body
+    }
+}
+
+/// The job table's index takes 5 bytes per bucket and fills 44 to 87 % of its buckets.
+const INDEX_BYTES: usize = 8;
+const QUEUE_ENTRY_BYTES: usize = 4;
+/// The block with the reference counts and the vector of a shared body.
+const SHARED_BODY_BYTES: usize = 48;
+
+/// A heap block of so many bytes with its header, rounded as allocators commonly do; none for no bytes.
+const fn block_bytes(len: usize) -> usize {
+    if len == 0 { 0 } else { (len + 8).next_multiple_of(16) }
+}
+
+/// Neighbours in a list of the wheel: the numbers of two slots of the job table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Links {
+    pub(crate) prev: u32,
+    pub(crate) next: u32,
+}
+
+impl Links {
+    /// The end of a list.
+    pub(crate) const END: u32 = u32::MAX;
+    /// No neighbours.
+    pub(crate) const NONE: Links = Links { prev: Links::END, next: Links::END };
+}
+
+/// What a node has told, and will tell, the others about a job, and what it notes for itself.
+///
+/// The low byte are the bits that travel; those without a name are kept and sent on, as RC1 does. The
+/// high byte never leaves the node: four flags, and a counter of four bits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct JobFlags(u16);
+
+impl JobFlags {
+    /// No flag.
+    pub(crate) const NONE: JobFlags = JobFlags(0);
+    /// Broadcast QUEUED when this node next queues the job.
+    pub(crate) const ANNOUNCED: JobFlags = JobFlags(1);
+    /// Broadcast WILLQUEUE before this node next queues the job.
+    pub(crate) const WARNS: JobFlags = JobFlags(2);
+    /// This node delivered the job at least once. Never sent.
+    pub(crate) const DELIVERED: JobFlags = JobFlags(4);
+    /// Nobody waits for the job at the node that adds it. The copy that the coordinator of its queue gets says so.
+    pub(crate) const OFFERED: JobFlags = JobFlags(8);
+
+    /// Of an ended job: a worker has done it, it was not given up.
+    pub(crate) const DONE: JobFlags = JobFlags(1 << 8);
+    /// This node has just sent the job to the queue of another node, which may not have it yet.
+    pub(crate) const HANDED_ON: JobFlags = JobFlags(1 << 9);
+    /// Of a job that waits for its copies: they must be on disks (ADDJOB … SYNC).
+    pub(crate) const ON_DISK: JobFlags = JobFlags(1 << 10);
+
+    /// There is a row for the job in the side table of extras, which alone sets this.
+    pub(crate) const EXTRAS: JobFlags = JobFlags(1 << 11);
+
+    /// In a file, the job is in a phase that [is held](Phase::is_held). RC1 has no meaning for the bit.
+    pub(crate) const HELD_IN_FILES: u8 = 1 << 6;
+
+    const TRIES_SHIFT: u32 = 12;
+    /// The most that [`JobFlags::tries`] counts to.
+    pub(crate) const MAX_TRIES: u8 = 15;
+
+    /// What came in a message.
+    pub(super) fn from_wire(bits: u8) -> JobFlags {
+        JobFlags(u16::from(bits))
+    }
+
+    /// Takes over what a record of a file says.
+    pub(crate) fn restore(&mut self, bits: u8) {
+        self.0 = self.0 & JobFlags::EXTRAS.0 | u16::from(bits & !JobFlags::HELD_IN_FILES);
+    }
+
+    /// What goes into a message: never that this node delivered the job.
+    pub(super) fn to_wire(self) -> u8 {
+        self.0 as u8 & !(JobFlags::DELIVERED.0 as u8)
+    }
+
+    /// How often the step at hand was tried: sending copies, or collecting acknowledgements.
+    pub(crate) fn tries(self) -> u8 {
+        (self.0 >> JobFlags::TRIES_SHIFT) as u8
+    }
+
+    /// Sets [`JobFlags::tries`], which stops counting at its highest value.
+    pub(crate) fn set_tries(&mut self, tries: u8) {
+        let tries = u16::from(tries.min(JobFlags::MAX_TRIES));
+        self.0 = self.0 & !(u16::from(JobFlags::MAX_TRIES) << JobFlags::TRIES_SHIFT)
+            | tries << JobFlags::TRIES_SHIFT;
+    }
+
+    /// Whether all of `flags` are set.
+    pub(crate) const fn contains(self, flags: JobFlags) -> bool {
+        self.0 & flags.0 == flags.0
+    }
+
+    /// Clears `flags`.
+    pub(crate) fn remove(&mut self, flags: JobFlags) {
+        self.0 &= !flags.0;
+    }
+
+    /// Sets `flags`.
+    pub(crate) fn insert(&mut self, flags: JobFlags) {
+        self.0 |= flags.0;
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A job that differs from others by `number`, created at `ctime`.
+    pub(crate) fn sample(number: u32, ctime: u64) -> Job {
+        let mut random = [0; 18];
+        random[..4].copy_from_slice(&number.to_be_bytes());
+        let id = JobId::new([1, 2, 3, 4], random, Millis(60_000), true);
+        Job::new(id, Ctime(ctime), QueueId(0), Body::copied(b""))
+    }
+
+    #[test]
+    fn a_hundred_byte_job_counts_less_than_250_bytes() {
+        let mut job = sample(1, 1);
+        assert_eq!(job.heap_bytes(), 132, "an empty body has no block");
+        job.body = Body::copied(&[0; 100]);
+        assert_eq!(job.heap_bytes(), 132 + 112);
+        job.body = Body::copied(&[0; 3000]);
+        assert_eq!(job.heap_bytes(), 132 + 48 + 3008);
+    }
+
+    #[test]
+    fn flags_without_a_name_are_sent_on_but_not_what_is_noted_here() {
+        let mut flags = JobFlags::from_wire(0x80);
+        flags.insert(JobFlags::ANNOUNCED);
+        assert!(flags.contains(JobFlags::ANNOUNCED) && !flags.contains(JobFlags::DELIVERED));
+        flags.insert(JobFlags::DELIVERED);
+        flags.insert(JobFlags::DONE);
+        flags.set_tries(3);
+        assert_eq!((flags.to_wire(), flags.tries()), (0x81, 3));
+        flags.set_tries(200);
+        assert_eq!(flags.tries(), JobFlags::MAX_TRIES);
+        assert!(flags.contains(JobFlags::DONE) && flags.contains(JobFlags::from_wire(0x85)));
+    }
+}

@@ -1,0 +1,270 @@
+//! Records for the append-only file: what this node must know after a restart.
+//!
+//! A step notes which jobs it changes. When it is over, each of them gets one record, which tells how the job stands then. The
+//! replies and messages of the step wait until its records are written, or on the disk if the operator wants that. There is
+//! one exception: the delivery of a job that may be delivered again does not wait, since forgetting it does no harm.
+//!
+//! A job gets its first record when it has its copies. Its expiry needs none, since the first record tells when it expires.
+
+use std::borrow::Cow;
+
+use super::Store;
+use super::job::Job;
+use super::phase::Phase;
+use crate::aof::{Acked, JobRecord, Record, Standing};
+use crate::engine::api::effect::{Appended, Effects, Hold};
+use crate::engine::api::input::Persistence;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, NodeSet, UnixMillis};
+
+/// Whether records are written, and what the step at hand has changed so far.
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    on: bool,
+    /// The file stays in use, so clients can be promised that a job is in it.
+    lasting: bool,
+    /// How many milliseconds the wall clock is ahead of the engine's time.
+    wall_ahead: i64,
+    changed: Vec<(JobIndex, Change)>,
+    log: Appended,
+    /// Kept for its capacity.
+    nodes: Vec<NodeId>,
+}
+
+impl Journal {
+    pub(crate) fn set_wall_clock(&mut self, ahead: i64) {
+        self.wall_ahead = ahead;
+    }
+
+    /// A time of the engine as the wall clock shows it, for records.
+    fn wall_time(&self, at: UnixMillis) -> UnixMillis {
+        if at.is_never() || at == JobRecord::DUE_UNKNOWN {
+            return at;
+        }
+        UnixMillis(at.0.saturating_add_signed(self.wall_ahead))
+    }
+}
+
+/// What has changed of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Change {
+    /// Where it is in its life.
+    Standing,
+    /// Who may hold it.
+    Holders,
+    /// It is new to the file.
+    New,
+}
+
+/// How many bytes of bodies one call of [`Engine::walk`](crate::engine::Engine::walk) shows before it stops.
+const WALK_BYTES: usize = 256 << 10;
+
+/// Where [`Engine::walk`](crate::engine::Engine::walk) goes on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Walk {
+    /// At its beginning.
+    #[default]
+    Start,
+    /// At this slot of the job table.
+    Jobs(u64),
+    /// At this place among the outcomes of jobs that are over.
+    Traces(u64),
+    /// Nowhere: all was visited.
+    Done,
+}
+
+impl Store {
+    /// Turns records on or off. They are off at first.
+    pub(crate) fn set_persistent(&mut self, persistence: Persistence) {
+        let on = persistence != Persistence::Off;
+        let (lasting, wall_ahead) = (persistence == Persistence::On, self.journal.wall_ahead);
+        self.journal = Journal { on, lasting, wall_ahead, ..Journal::default() };
+        if on {
+            self.journal.log.add(&Record::Slots { key: self.jobs.key() }, Hold::No);
+        }
+    }
+
+    /// Whether this node can promise that something will be on its disk.
+    pub(crate) fn has_file(&self) -> bool {
+        self.journal.lasting
+    }
+
+    /// Makes the replies of the step at hand wait for all records so far. A reply may confirm something that an earlier step
+    /// did, and whose record is not safe yet.
+    #[inline]
+    pub(crate) fn hold_replies(&mut self, hold: Hold) {
+        if self.journal.on {
+            self.journal.log.hold(hold);
+        }
+    }
+
+    /// Notes that a job has changed.
+    #[inline]
+    pub(crate) fn mark_changed(&mut self, index: JobIndex, change: Change) {
+        if !self.journal.on {
+            return;
+        }
+        match self.journal.changed.last_mut() {
+            Some((last, noted)) if *last == index => *noted = change.max(*noted),
+            _ => self.journal.changed.push((index, change)),
+        }
+    }
+
+    /// Adds a record that this node has removed a job.
+    #[inline]
+    pub(super) fn log_removal(&mut self, index: JobIndex) {
+        let job = &self.jobs[index];
+        // A start drops expired jobs unasked, unless their queue wants dead letters of them.
+        let would_return = || {
+            job.expires_at > self.rt.now
+                || (job.queue != QueueId::NONE
+                    && self.policy(job.queue).may_dead_letter_expired(self.jobs.extras(job)))
+        };
+        if self.journal.on && job.phase != Phase::Replicating && would_return() {
+            self.journal.log.add(&Record::Forgotten { id: job.id }, Hold::Policy);
+        }
+    }
+
+    /// Adds a record that this node has removed everything.
+    pub(crate) fn flushed(&mut self) {
+        self.journal.changed.clear();
+        if self.journal.on {
+            self.journal.log.add(&Record::Flushed, Hold::Policy);
+        }
+    }
+
+    /// Adds a record that tells how a job ended.
+    pub(super) fn log_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
+        if self.journal.on {
+            self.journal.log.add(&Record::Trace { id, until, extras: extras.borrowed() }, Hold::Policy);
+        }
+    }
+
+    /// Adds a record for each job that the step has changed.
+    #[inline]
+    pub(crate) fn remember(&mut self, out: &mut Effects) {
+        if self.journal.on {
+            self.append_changes(out);
+        }
+    }
+
+    #[inline(never)]
+    fn append_changes(&mut self, out: &mut Effects) {
+        let mut changed = std::mem::take(&mut self.journal.changed);
+        for (index, change) in changed.drain(..) {
+            self.remember_job(index, change);
+        }
+        self.journal.changed = changed;
+        out.append(&mut self.journal.log);
+    }
+
+    fn remember_job(&mut self, index: JobIndex, change: Change) {
+        let mut nodes = std::mem::take(&mut self.journal.nodes);
+        let mut log = std::mem::take(&mut self.journal.log);
+        if let Some(job) = self.jobs.get(index)
+            && job.phase != Phase::Replicating
+        {
+            let known = change != Change::New && job.phase != Phase::Ended;
+            if known {
+                if change == Change::Holders {
+                    nodes.clear();
+                    nodes.extend(self.ids_of(job.holders()));
+                    let holders = Cow::Borrowed(&nodes[..]);
+                    log.add(&Record::Holders { id: job.id, holders }, Hold::No);
+                }
+                let hold = if job.is_at_most_once() { Hold::Policy } else { Hold::No };
+                let requeue_at = self.journal.wall_time(job.requeue_at);
+                log.add(&Record::Standing(Standing { requeue_at, ..standing_of(job) }), hold);
+            } else {
+                self.with_record(job, &mut nodes, |record| log.add(record, Hold::Policy));
+            }
+        }
+        self.journal.log = log;
+        self.journal.nodes = nodes;
+    }
+
+    /// Shows the complete record of a job.
+    fn with_record<T>(&self, job: &Job, nodes: &mut Vec<NodeId>, show: impl FnOnce(&Record<'_>) -> T) -> T {
+        nodes.clear();
+        nodes.extend(self.ids_of(job.holders()));
+        if job.phase == Phase::Ended {
+            let holders = nodes.len();
+            nodes.extend(self.ids_of(job.replicas.acknowledged()));
+            let (holders, confirmed) = nodes.split_at(holders);
+            return show(&Record::Acked(Acked {
+                id: job.id,
+                expires_at: self.journal.wall_time(job.expires_at),
+                holders: Cow::Borrowed(holders),
+                confirmed: Cow::Borrowed(confirmed),
+            }));
+        }
+        let image = JobImage {
+            id: job.id,
+            state: if job.phase == Phase::Queued { JobRecord::QUEUED } else { JobRecord::ACTIVE },
+            flags: job.stored_flags(),
+            replicate: u16::from(job.replicate),
+            expires_at: self.journal.wall_time(job.expires_at),
+            ctime: job.ctime,
+            delay: job.delay,
+            retry: job.retry,
+            nacks: job.nacks,
+            additional_deliveries: job.additional_deliveries,
+            queue: Cow::Borrowed(self.queue_name_of(job).unwrap_or_default()),
+            body: BodyArg::Borrowed(job.body.bytes()),
+            nodes: Cow::Borrowed(&nodes[..]),
+            extras: self.jobs.extras(job).borrowed(),
+        };
+        show(&Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at) }))
+    }
+
+    /// The identities of a set of nodes.
+    fn ids_of(&self, nodes: NodeSet) -> impl Iterator<Item = NodeId> + '_ {
+        nodes.iter().map(|node| self.nodes.id(node))
+    }
+
+    /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
+    /// call goes on. A call also stops after 256 KiB of bodies.
+    pub(crate) fn walk(&self, walk: Walk, slots: usize, mut show: impl FnMut(&Record<'_>)) -> Walk {
+        match walk {
+            Walk::Start => {
+                show(&Record::Slots { key: self.jobs.key() });
+                self.walk(Walk::Jobs(0), slots, show)
+            }
+            Walk::Jobs(cursor) => {
+                let (mut nodes, mut shown) = (Vec::new(), 0);
+                let next = self.jobs.scan(cursor, slots, |_, job| {
+                    if job.phase != Phase::Replicating {
+                        self.with_record(job, &mut nodes, &mut show);
+                        shown += job.body.len() + self.jobs.extras(job).bytes().len();
+                    }
+                    shown < WALK_BYTES
+                });
+                if next == 0 { Walk::Traces(0) } else { Walk::Jobs(next) }
+            }
+            Walk::Traces(place) => {
+                let (mut next, mut shown) = (Walk::Done, 0);
+                for (n, (place, id, outcome)) in self.outcomes.from(place).enumerate() {
+                    if n >= slots.max(1) || shown >= WALK_BYTES {
+                        next = Walk::Traces(place);
+                        break;
+                    }
+                    shown += outcome.extras.bytes().len();
+                    show(&Record::Trace { id, until: outcome.until, extras: outcome.extras.borrowed() });
+                }
+                next
+            }
+            Walk::Done => Walk::Done,
+        }
+    }
+}
+
+fn standing_of(job: &Job) -> Standing {
+    Standing {
+        id: job.id,
+        requeue_at: job.requeue_at,
+        nacks: job.nacks,
+        additional_deliveries: job.additional_deliveries,
+        flags: job.stored_flags(),
+        queued: job.phase == Phase::Queued,
+    }
+}

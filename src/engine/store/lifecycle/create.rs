@@ -1,0 +1,202 @@
+//! Making jobs: new ones from a draft, copies from an image, and records that only stand for an acknowledgement.
+
+use rand::Rng as _;
+
+use super::Cause;
+use super::due::Due;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::request::Replication;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::journal::Change;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::replica_set::ReplicaSet;
+use crate::types::{Body, Ctime, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
+
+/// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
+/// the job may be made, and has found its queue.
+#[derive(Clone, Debug)]
+pub(crate) struct Draft {
+    /// The ID of a job that follows from another one; others get a new one.
+    pub(crate) id: Option<JobId>,
+    /// Other nodes that may make the same job, or have it already: those that hold the job from which it follows.
+    pub(crate) holders: NodeSet,
+    pub(crate) queue: QueueId,
+    /// The creation time of a job that follows from another one; others are created now.
+    pub(crate) ctime: Option<Ctime>,
+    pub(crate) body: Body,
+    pub(crate) extras: Extras<'static>,
+    pub(crate) ttl: Millis,
+    pub(crate) delay: Span32,
+    pub(crate) retry: Span32,
+    /// Copies in all.
+    pub(crate) replicate: u16,
+    /// As many are enough while no more nodes are there; the others are made when nodes return.
+    pub(crate) replicate_min: u16,
+    pub(crate) replication: Replication,
+    /// How long the copies may take; zero: as long as it takes.
+    pub(crate) timeout: Millis,
+    /// Whether one of the copies is kept here. A node that leaves, or is short of memory, asks others for all of them.
+    pub(crate) kept_here: bool,
+    /// Whether the job counts against the length limit of its queue while it waits for its replicas.
+    pub(crate) reserves_room: bool,
+}
+
+impl Store {
+    /// Takes a new job into the table. What is done with it next also says when it must be looked at.
+    #[inline(always)]
+    pub(crate) fn make(&mut self, draft: Draft) -> JobIndex {
+        let (expires_at, ctime) = (self.rt.now + draft.ttl, draft.ctime.unwrap_or_else(|| self.new_ctime()));
+        let confirmed = if draft.kept_here { NodeSet::only(NodeIndex::MYSELF) } else { NodeSet::EMPTY };
+        let (slot, id, others) = match draft.id {
+            Some(id) => (None, id, self.inherit_nodes(draft.holders)),
+            None => {
+                let random_id = self.random_job_id(draft.ttl, !draft.retry.is_zero());
+                let (slot, id) = self.jobs.take_slot(&random_id);
+                (Some(slot), id, NodeSet::EMPTY)
+            }
+        };
+        let job = Job {
+            expires_at,
+            replicas: ReplicaSet::new(
+                others.without(NodeSet::only(NodeIndex::MYSELF)).union(confirmed),
+                confirmed,
+            ),
+            delay: draft.delay,
+            retry: draft.retry,
+            replicate: u8::try_from(draft.replicate).unwrap_or(u8::MAX),
+            ..Job::new(id, ctime, draft.queue, draft.body)
+        };
+        let index = match slot {
+            Some(slot) => {
+                self.jobs.insert_own(slot, job);
+                slot
+            }
+            None => self.jobs.insert(job),
+        };
+        if !draft.extras.is_empty() {
+            self.jobs[index].phase = Phase::at_rest(&draft.extras);
+            self.jobs.set_extras(index, draft.extras);
+            if self.nodes.is_alone() && self.lacks_place(index) {
+                self.give_place(index);
+            }
+
+            self.hold_group_places(index);
+        }
+        self.account_for(index);
+        index
+    }
+
+    /// A job that is new in the table waits for its copies, and is not delivered before it has them.
+    pub(crate) fn await_copies(&mut self, index: JobIndex) {
+        self.set_state(index, Phase::Replicating);
+    }
+
+    /// Queues a job that is new here, now or when its delay is over.
+    pub(crate) fn start(&mut self, index: JobIndex, out: &mut Effects) {
+        if self.jobs[index].delay.is_zero() {
+            self.queue(index, Cause::First, out);
+        } else {
+            self.set_due(index, Due::Delayed);
+        }
+    }
+
+    /// Takes a job that came from elsewhere into the table, active and without a time, not even for its end: the
+    /// caller sees to it that it is looked at. This node is one of its holders, and believes that the others named have
+    /// their copies. `name` is that of its queue if it was found.
+    pub(crate) fn take_copy(&mut self, image: JobImage<'_>, name: Option<QueueId>) -> JobIndex {
+        let others = self.rows_of(&image.nodes);
+        self.take_copy_of(image, name, others)
+    }
+
+    /// The same if it is known which other nodes hold the job.
+    pub(crate) fn take_copy_of(
+        &mut self,
+        image: JobImage<'_>,
+        name: Option<QueueId>,
+        others: NodeSet,
+    ) -> JobIndex {
+        let holders = others.union(NodeSet::only(NodeIndex::MYSELF));
+        let name = name.unwrap_or_else(|| self.queues.intern(&image.queue));
+        let extras = image.extras.to_static();
+        let mut job = record_of(image, name, holders);
+        job.flags.remove(JobFlags::DELIVERED);
+        job.phase = Phase::at_rest(&extras);
+        let index = self.jobs.insert(job);
+        if !extras.is_empty() {
+            self.jobs.set_extras(index, extras);
+            self.hold_group_places(index);
+        }
+        self.account_for(index);
+        index
+    }
+
+    /// Remembers for so long that a job is acknowledged of which this node knows no more than its ID.
+    pub(crate) fn remember_unknown_ack(&mut self, id: JobId, life: Millis) -> JobIndex {
+        let index = self.jobs.insert(Job {
+            phase: Phase::Ended,
+            expires_at: self.rt.now + life,
+            replicas: ReplicaSet::new(NodeSet::EMPTY, NodeSet::only(NodeIndex::MYSELF)),
+            ..Job::new(id, Ctime::at(self.rt.now), QueueId::NONE, Body::copied(b""))
+        });
+        self.account_for(index);
+        index
+    }
+
+    /// Takes a job that is new in the table into account.
+    #[inline(always)]
+    pub(crate) fn account_for(&mut self, index: JobIndex) {
+        let job = &self.jobs[index];
+        self.memory.add_job(job.heap_bytes());
+        self.in_phase[job.phase as usize] += 1;
+        if self.tenants.ignore(job.queue) {
+            self.queues.retain(job.queue);
+        } else if job.queue != QueueId::NONE {
+            self.queues.retain(job.queue);
+            self.tenants_gain(index);
+        }
+        if self.nodes.is_leaving() {
+            self.rt.work_by(self.rt.now);
+        }
+        self.mark_changed(index, Change::New);
+    }
+
+    /// The raw material of an ID that nobody else has: 144 random bits.
+    fn random_job_id(&mut self, ttl: Millis, at_least_once: bool) -> JobId {
+        let mut random = [0; 18];
+        self.rt.ids.fill_bytes(&mut random);
+        JobId::new(self.nodes.me().prefix(), random, ttl, at_least_once)
+    }
+
+    /// The current millisecond, or one more than the last creation time, so that no two jobs share one.
+    pub(crate) fn new_ctime(&mut self) -> Ctime {
+        let ctime = Ctime::at(self.rt.now).max(Ctime(self.last_ctime.0 + 1));
+        self.last_ctime = ctime;
+        ctime
+    }
+
+    /// A job has its replicas: it exists from now on, and this node holds one of them.
+    pub(crate) fn activate(&mut self, index: JobIndex) {
+        self.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
+        self.set_state(index, Phase::at_rest(self.jobs.extras(&self.jobs[index])));
+        let flags = &mut self.jobs[index].flags;
+        flags.set_tries(0);
+        flags.remove(JobFlags::ON_DISK);
+    }
+}
+
+/// The record of a job that came as an image.
+pub(crate) fn record_of(image: JobImage<'_>, queue: QueueId, holders: NodeSet) -> Job {
+    Job {
+        expires_at: image.expires_at,
+        replicas: ReplicaSet::new(holders, holders),
+        delay: image.delay,
+        retry: image.retry,
+        replicate: u8::try_from(image.replicate).unwrap_or(u8::MAX),
+        nacks: image.nacks,
+        additional_deliveries: image.additional_deliveries,
+        flags: JobFlags::from_wire(image.flags),
+        ..Job::new(image.id, image.ctime, queue, image.body.into_body())
+    }
+}

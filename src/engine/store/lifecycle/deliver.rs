@@ -1,0 +1,130 @@
+//! Handing the next job of a queue over, to a worker or to another node.
+//!
+//! It takes three steps: *claim* the job, have its *body* at hand, *hand it over*. Today every body is in memory, and the
+//! second step takes no time. Where it does, the job waits between claim and hand-over: it counts as queued, and has no
+//! place in its queue. If its receiver is gone by then, pushing it into its queue puts it back where it was, since its
+//! place follows from its creation. So nothing but the queue may change in the first step.
+
+use super::Cause;
+use super::due::Due;
+use crate::bus::Counts;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::HandedJob;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::queue::discipline::Taker;
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
+
+impl Store {
+    /// Adds the next job of a queue that exists to the rows of a worker's reply. False if none may go. Without a `lease` the
+    /// worker has the retry time of the job.
+    #[inline]
+    pub(crate) fn deliver(&mut self, queue: QueueId, lease: Option<Millis>, out: &mut Effects) -> bool {
+        let Some(job) = self.claim(queue, Taker::Worker) else { return false };
+        self.hand_to_worker(job, lease, out);
+        true
+    }
+
+    /// Hands up to `count` jobs of a queue to another node. Returns the IDs of the first jobs, as long as that node has
+    /// their copies, and the number of the jobs behind them, which go to the images of `out`.
+    pub(crate) fn deliver_to_node(
+        &mut self,
+        queue: QueueId,
+        to: NodeIndex,
+        count: usize,
+        out: &mut Effects,
+    ) -> (Vec<JobId>, usize) {
+        let takes_ids = self.coordinators.side().contains(to);
+        let (mut ids, mut images) = (Vec::new(), 0);
+        while ids.len() + images < count
+            && let Some(index) = self.claim(queue, Taker::Node)
+        {
+            let job = &self.jobs[index];
+            if takes_ids && images == 0 && job.is_known_in_full_at(to) {
+                ids.push(job.id);
+                self.set_state(index, Phase::Standby);
+                self.watch_from_afar(index);
+            } else {
+                images += 1;
+                self.hand_to_node(index, to, out);
+            }
+        }
+        (ids, images)
+    }
+
+    /// Hands a job that waits to another node, whatever its place in its queue.
+    pub(crate) fn deliver_out_of_turn(&mut self, job: JobIndex, to: NodeIndex, out: &mut Effects) {
+        self.take_out_of_queue(job);
+        self.hand_to_node(job, to, out);
+    }
+
+    /// Takes the next job out of its queue.
+    #[inline]
+    fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+        let queue = self.queues.queue_mut(name)?;
+        let job = queue.take_next(&mut self.jobs, self.rt.now, taker)?;
+        if queue.is_empty() {
+            self.queues.watch_idle(name, self.rt.now);
+        }
+        Some(job)
+    }
+
+    /// The lease starts now, so that the job is not queued again before its whole retry period has passed, however long
+    /// it had waited.
+    fn hand_to_worker(&mut self, index: JobIndex, lease: Option<Millis>, out: &mut Effects) {
+        self.set_state(index, Phase::Leased);
+        let job = &mut self.jobs[index];
+        job.flags.insert(JobFlags::DELIVERED);
+        if !job.is_at_most_once() {
+            self.set_due(index, Due::Leased(lease));
+            if lease.is_some() {
+                self.tell_long_lease(self.jobs[index].holders(), index, out);
+            }
+        }
+        let job = &self.jobs[index];
+        let counters = (job.nacks, job.additional_deliveries);
+        out.add_row(job.id, self.queues.name(job.queue), &job.body, counters, self.jobs.extras(job));
+    }
+
+    /// A job did not reach the worker that it was handed to: it goes back to its place in its queue, and the delivery does
+    /// not count. Unless something has happened to it since.
+    pub(crate) fn take_back(&mut self, handed: &HandedJob, out: &mut Effects) {
+        let Some(index) = self.jobs.find(&handed.id) else { return };
+        let job = &self.jobs[index];
+        let counters = (job.nacks, job.additional_deliveries);
+        if !job.is_in_flight() || counters != (handed.nacks, handed.additional_deliveries) {
+            return;
+        }
+        if job.is_at_most_once() {
+            self.jobs[index].flags.remove(JobFlags::DELIVERED);
+        }
+        let name = self.jobs[index].queue;
+        if self.enter_queue(index, Cause::Moved) {
+            self.ready.push(name);
+        }
+        if self.jobs[index].is_shared() {
+            self.tell_that_queued(index, Counts::NONE, out);
+        }
+    }
+
+    /// The job will be in the other node's queue. This node's copy only takes care that it is not forgotten; of an
+    /// at-most-once job there must be no copy.
+    fn hand_to_node(&mut self, index: JobIndex, node: NodeIndex, out: &mut Effects) {
+        self.set_state(index, Phase::Standby);
+        self.add_holders(index, NodeSet::only(node));
+        self.image_of(index, Span32::ZERO, out);
+        if self.jobs[index].is_at_most_once() {
+            return self.drop_record(index);
+        }
+        self.watch_from_afar(index);
+    }
+
+    /// Another node queues the job now. This node queues it again if it hears nothing more of it.
+    fn watch_from_afar(&mut self, index: JobIndex) {
+        self.jobs[index].flags.insert(JobFlags::ANNOUNCED);
+        self.set_due(index, Due::Restarted);
+        self.jobs[index].flags.insert(JobFlags::HANDED_ON);
+    }
+}

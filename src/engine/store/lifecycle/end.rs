@@ -1,0 +1,144 @@
+//! The end of a job, and why.
+//!
+//! A job that others may hold too is not gone when it is over: its record stays, as acknowledged, until every node that
+//! may hold a copy has confirmed that it knows. So there are two ways to end a job: `acknowledge` keeps the record for as
+//! long as it is needed, and `end` removes it. A record also goes, by `drop_record`, when the job goes on elsewhere or was
+//! over before. Each job is counted once, with the reason that came first, by the node that learned it from its client or
+//! its clock.
+
+use crate::engine::api::request::states::JobState;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::phase::Phase;
+use crate::types::{Body, EndReason, Ended, Extras, UnixMillis};
+
+impl Store {
+    /// How many jobs have ended on this node since it was started, by reason.
+    pub(crate) fn ended(&self) -> Ended {
+        self.ended
+    }
+
+    /// Marks a job as done; there is no way back. False if it was known to be done.
+    pub(crate) fn acknowledge(&mut self, index: JobIndex, why: EndReason) -> bool {
+        self.count_end(index, why);
+        let by_worker = match why {
+            // Of a job that was added to a topic it says that it was distributed.
+            EndReason::Acknowledged => !self.jobs[index].phase.is_parked() || !self.stands_apart(index),
+            why => why == EndReason::Distributed,
+        };
+        self.mark_done(index, by_worker)
+    }
+
+    /// The same for a job whose end another node has counted.
+    pub(crate) fn acknowledged_elsewhere(&mut self, index: JobIndex, by_worker: bool) -> bool {
+        self.mark_done(index, by_worker)
+    }
+
+    /// Ends a job of which nothing need be remembered here.
+    pub(crate) fn end(&mut self, index: JobIndex, why: EndReason) {
+        self.count_end(index, why);
+        if self.jobs[index].phase == Phase::Prepared {
+            self.report_resolved(index);
+        }
+        self.drop_record(index);
+    }
+
+    /// Counts the end of a job, unless it was over before, or has never come into being.
+    pub(crate) fn count_end(&mut self, index: JobIndex, why: EndReason) {
+        let job = &self.jobs[index];
+        if let JobState::WaitReplication | JobState::Acked = job.state() {
+            return;
+        }
+        self.ended.count(why);
+        if let Some(queue) = self.queues.queue_mut(job.queue) {
+            queue.count_end(why, self.rt.now);
+        }
+        self.record_outcome(index, why);
+        if why == EndReason::Expired {
+            self.note_loss(index);
+        }
+    }
+
+    /// The body of a job that is done is not needed any more.
+    fn mark_done(&mut self, index: JobIndex, by_worker: bool) -> bool {
+        if self.jobs[index].phase == Phase::Ended {
+            if by_worker {
+                self.jobs[index].flags.insert(JobFlags::DONE);
+            }
+            return false;
+        }
+        if self.may_record_outcome(index) {
+            self.record_outcome(index, self.likely_end(&self.jobs[index].id, by_worker));
+        }
+        self.take_out_of_queue(index);
+        self.release_parked(index);
+        if self.jobs[index].phase == Phase::Prepared {
+            self.report_resolved(index);
+        }
+        self.set_state(index, Phase::Ended);
+        self.reset_confirmations(index);
+        let job = &mut self.jobs[index];
+        job.flags.set_tries(0);
+
+        if by_worker {
+            job.flags.insert(JobFlags::DONE);
+        }
+        // Whoever needs confirmations of it says when to ask again.
+        job.requeue_at = UnixMillis::NEVER;
+        if job.is_shared() {
+            let before = job.heap_bytes();
+            job.body = Body::copied(b"");
+            let after = job.heap_bytes();
+            self.memory.sub_job(before);
+            self.memory.add_job(after);
+        }
+        self.jobs.set_extras(index, Extras::NONE);
+        true
+    }
+
+    /// Removes a job from everything that knows it. It may be in any state.
+    pub(crate) fn drop_record(&mut self, index: JobIndex) {
+        if self.tenants.exist() {
+            self.tenants_lose(index);
+        }
+        self.release_parked(index);
+        self.log_removal(index);
+        self.take_out_of_queue(index);
+        self.wheel.cancel(&mut self.jobs, index);
+        let job = self.jobs.remove(index);
+        self.in_phase[job.phase as usize] -= 1;
+        self.memory.sub_job(job.heap_bytes());
+        if job.is_in_flight() {
+            self.end_flight(job.queue);
+        }
+        if job.queue != QueueId::NONE {
+            self.queues.release(job.queue);
+        }
+    }
+
+    /// Forgets all jobs and queues.
+    pub(crate) fn flush_jobs(&mut self) {
+        self.ready.clear();
+        self.rt.events.clear();
+        self.recently_removed.clear();
+        self.cancelled.clear();
+        self.refused_copies.clear();
+        self.end_reasons.clear();
+        self.outcomes.clear();
+        self.wheel.clear();
+        self.jobs.clear();
+        self.queues.clear();
+        self.memory.forget_jobs();
+        self.tenants.forget_jobs();
+        self.in_phase = [0; Phase::ALL.len()];
+    }
+
+    /// A job ends or leaves. If it is prepared or for a topic, what it holds up can go on.
+    #[inline]
+    pub(super) fn release_parked(&mut self, index: JobIndex) {
+        if self.jobs[index].has_extras() {
+            self.release_group_places(index);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Jobs whose time to live was over before anybody had done them: said in the log, so that no work goes in silence.
+//!
+//! Jobs that were added together expire together. So a line waits for a second, says how many there were, and the next one
+//! about any queue follows after a minute at the earliest.
+
+use std::collections::BTreeMap;
+
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::types::{Millis, UnixMillis};
+
+/// How long expired jobs are gathered before a line says how many there are.
+const GATHERING: Millis = Millis(1000);
+/// How long the log is quiet about expired jobs after it has spoken of them.
+const QUIET: Millis = Millis(60_000);
+/// How many queues are named at a time. What expires in more queues is summed.
+const QUEUES_NAMED: usize = 16;
+
+/// How many jobs expired, by the name of their queue.
+type ByQueue = BTreeMap<Box<[u8]>, u64>;
+
+/// Expired jobs that the log has not mentioned yet.
+#[derive(Debug, Default)]
+pub(crate) struct Losses {
+    by_queue: ByQueue,
+    in_others: u64,
+    say_at: Option<UnixMillis>,
+    quiet_until: UnixMillis,
+}
+
+impl Losses {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.say_at
+    }
+
+    /// Returns when the log speaks of it.
+    fn add(&mut self, queue: &[u8], now: UnixMillis) -> UnixMillis {
+        if let Some(count) = self.by_queue.get_mut(queue) {
+            *count += 1;
+        } else if self.by_queue.len() < QUEUES_NAMED {
+            self.by_queue.insert(queue.into(), 1);
+        } else {
+            self.in_others += 1;
+        }
+        *self.say_at.get_or_insert((now + GATHERING).max(self.quiet_until))
+    }
+
+    /// What is to be said now: for each queue how many jobs, and how many in all others.
+    fn take_due(&mut self, now: UnixMillis) -> Option<(ByQueue, u64)> {
+        if self.say_at.is_none_or(|at| at > now) {
+            return None;
+        }
+        (self.say_at, self.quiet_until) = (None, now + QUIET);
+        Some((std::mem::take(&mut self.by_queue), std::mem::take(&mut self.in_others)))
+    }
+}
+
+impl Store {
+    /// Notes for the log that a job expires without having been done.
+    pub(super) fn note_loss(&mut self, index: JobIndex) {
+        let queue = self.jobs[index].queue;
+        let say_at = self.losses.add(self.queues.name(queue), self.rt.now);
+        self.rt.work_by(say_at);
+    }
+
+    /// Says in the log what has expired, if it is time to.
+    pub(crate) fn report_losses(&mut self) {
+        let Some((by_queue, in_others)) = self.losses.take_due(self.rt.now) else { return };
+        for (queue, jobs) in by_queue {
+            let queue = String::from_utf8_lossy(&queue);
+            tracing::warn!(%queue, jobs, "jobs expired before a worker had done them");
+        }
+        if in_others > 0 {
+            tracing::warn!(jobs = in_others, "jobs expired in other queues, too");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_one_line_a_queue_and_the_next_one_follows_after_a_minute() {
+        let mut losses = Losses::default();
+        let start = UnixMillis(1_000_000);
+        for n in 0..100 {
+            losses.add(if n % 4 == 0 { b"a" } else { b"b" }, start);
+        }
+        assert_eq!(losses.take_due(start + Millis(999)), None);
+        let said = losses.take_due(start + GATHERING).expect("a second is over");
+        assert_eq!(said, ([(b"a"[..].into(), 25), (b"b"[..].into(), 75)].into(), 0));
+        losses.add(b"a", start + Millis(2000));
+        let next = start + GATHERING + QUIET;
+        assert_eq!(losses.next_deadline(), Some(next));
+        assert_eq!(losses.take_due(next), Some(([(b"a"[..].into(), 1)].into(), 0)));
+        assert_eq!(losses.next_deadline(), None, "there is nothing to say");
+    }
+
+    #[test]
+    fn a_thousand_queues_do_not_fill_the_log() {
+        let mut losses = Losses::default();
+        (0..1000).for_each(|n| _ = losses.add(format!("q{n}").as_bytes(), UnixMillis(0)));
+        let (named, in_others) = losses.take_due(UnixMillis(5000)).expect("it is time");
+        assert_eq!((named.len(), in_others), (QUEUES_NAMED, 1000 - QUEUES_NAMED as u64));
+    }
+}

@@ -1,0 +1,303 @@
+//! The life of a job on this node. Whatever happens to a job goes through one of these verbs; no other file changes its
+//! state, its due time or its place in a queue.
+//!
+//! | verb | what it does | file |
+//! | --- | --- | --- |
+//! | `create` | makes a job from a draft, has it copied, and tells who waits for it | `create.rs` |
+//! | `set_due` | says when something must be done about a job, and why then | `due.rs` |
+//! | `queue`, `take_out_of_queue` | lets a job wait for a worker, or no longer | here |
+//! | `deliver`, `deliver_to_node` | hands the next jobs of a queue to a worker or to another node | `deliver.rs` |
+//! | `acknowledge`, `end` | ends a job, for a reason that is counted | `end.rs` |
+//!
+//! What the nodes tell each other about a job, and what clients ask, is decided elsewhere, and then comes here.
+
+pub(crate) mod create;
+pub(crate) mod deliver;
+pub(crate) mod due;
+pub(crate) mod end;
+pub(crate) mod losses;
+pub(crate) mod restore;
+
+use super::Store;
+use super::job::{Job, JobFlags};
+use super::journal::Change;
+use super::phase::Phase;
+use super::queue::Queue;
+use crate::bus::Counts;
+use crate::engine::api::effect::Effects;
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::types::Millis;
+use crate::types::extras::{COMMITTED, PREPARED};
+use due::Due;
+
+impl Store {
+    /// Puts a job into its queue, unless it is there already, is acknowledged, or may be delivered only once and
+    /// was. True if it was queued. Whether the queue is paused in input is the caller's question.
+    pub(crate) fn queue(&mut self, index: JobIndex, cause: Cause, out: &mut Effects) -> bool {
+        let job = &mut self.jobs[index];
+        if !may_be_queued(job) {
+            return self.report_parked(index);
+        }
+        let announced = job.flags.contains(JobFlags::ANNOUNCED);
+        let (counts, name) = (count_queueing(job, cause), job.queue);
+        let is_first = !announced && matches!(cause, Cause::Timer | Cause::Released);
+        if self.enter_queue(index, if is_first { Cause::First } else { cause }) {
+            self.ready.push(name);
+        }
+        if announced || cause == Cause::Nack {
+            self.was_queued_again(index, cause, counts, out);
+        } else if cause == Cause::Command && self.jobs[index].is_shared() {
+            // The first time everybody expects it, unless somebody wants it earlier.
+            self.tell_that_queued(index, counts, out);
+        }
+        true
+    }
+
+    /// Counts that a job came back to its queue, and tells the other holders.
+    fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts, out: &mut Effects) {
+        if cause != Cause::Moved
+            && let Some(queue) = self.queues.queue_mut(self.jobs[index].queue)
+        {
+            queue.count_queued_again();
+        }
+        if self.jobs[index].is_shared() {
+            self.tell_that_queued(index, counts, out);
+        }
+    }
+
+    /// A worker could not do the job: no node queues it before `pause` is over. False if it is held back already, or could
+    /// not be queued anyway.
+    pub(crate) fn hold_back(
+        &mut self,
+        index: JobIndex,
+        cause: Cause,
+        pause: Millis,
+        out: &mut Effects,
+    ) -> bool {
+        let job = &mut self.jobs[index];
+        if !may_be_queued(job) || job.phase.is_held() {
+            return false;
+        }
+        let counts = count_queueing(job, cause);
+        self.mark_changed(index, Change::Standing);
+        self.set_due(index, Due::HeldBack(pause));
+        self.tell_that_held_to(self.jobs[index].holders(), index, pause, counts, out);
+        true
+    }
+
+    /// Puts an active job into its queue. No client and no other node learns of it. True if one may wait for it, or if there
+    /// is no room for it.
+    ///
+    /// Inlined, since every job comes this way.
+    #[inline(always)]
+    pub(crate) fn enter_queue(&mut self, index: JobIndex, cause: Cause) -> bool {
+        let name = self.jobs[index].queue;
+        self.set_state(index, Phase::Queued);
+        self.set_due(index, Due::Waits);
+        let queue = self.queues.open(name, self.rt.now);
+        let has_excess = queue.push(&mut self.jobs, index, self.rt.now);
+        if has_excess && cause != Cause::First {
+            // Only new jobs displace others.
+            queue.tolerate_excess();
+        }
+        if cause == Cause::Moved {
+            queue.count_queued_again();
+        } else if let Some(traffic) = &mut queue.traffic {
+            traffic.demand.job_added(self.rt.now);
+        }
+        has_excess || !queue.line.is_empty() || !self.nodes.is_alone()
+    }
+
+    /// Takes a job out of its queue, if it is there; its state is then active.
+    pub(crate) fn take_out_of_queue(&mut self, index: JobIndex) -> bool {
+        let job = &self.jobs[index];
+        if job.phase != Phase::Queued {
+            return false;
+        }
+        let name = job.queue;
+        self.set_state(index, Phase::Standby);
+        let queue = self.queues.queue_mut(name).expect("the queue of a queued job exists");
+        queue.remove(&mut self.jobs, index);
+        if queue.is_empty() {
+            self.queues.watch_idle(name, self.rt.now);
+        }
+        true
+    }
+
+    /// Changes the phase of a job, and notes that for the log.
+    #[inline(always)]
+    fn set_state(&mut self, index: JobIndex, phase: Phase) {
+        if phase == Phase::Ended && self.tenants.exist() {
+            self.tenants_lose(index);
+        }
+        let change =
+            if self.jobs[index].phase == Phase::Replicating { Change::New } else { Change::Standing };
+        self.set_phase(index, phase);
+        self.mark_changed(index, change);
+    }
+
+    /// The one place where the phase of a job changes.
+    #[inline(always)]
+    fn set_phase(&mut self, index: JobIndex, phase: Phase) {
+        let job = &mut self.jobs[index];
+        let (before, name) = (std::mem::replace(&mut job.phase, phase), job.queue);
+        self.in_phase[before as usize] -= 1;
+        self.in_phase[phase as usize] += 1;
+        match (before == Phase::Leased, phase == Phase::Leased) {
+            (false, true) => self.queues.flight_begins(name),
+            (true, false) => self.end_flight(name),
+            _ => {}
+        }
+    }
+
+    /// A job that does not go to its queue by itself was to be queued. True if it is a prepared job or one for a topic: the
+    /// feature that parked it takes over.
+    #[cold]
+    #[inline(never)]
+    fn report_parked(&mut self, index: JobIndex) -> bool {
+        let job = &self.jobs[index];
+        let is_taken_over = matches!(job.phase, Phase::Prepared | Phase::AwaitingFanOut);
+        if is_taken_over {
+            self.emit(Event::ParkedJobDue(job.id));
+        }
+        is_taken_over
+    }
+
+    /// The node that sent this replica of an at-most-once job has given up its own.
+    pub(crate) fn release_reserved(&mut self, index: JobIndex) {
+        let job = &self.jobs[index];
+        if job.phase == Phase::Reserved {
+            self.set_phase(index, Phase::at_rest(self.jobs.extras(job)));
+        }
+    }
+
+    /// A new replica of an at-most-once job waits until its sender releases it.
+    pub(crate) fn reserve(&mut self, index: JobIndex) {
+        self.set_phase(index, Phase::Reserved);
+        self.wake_in_time(index);
+    }
+
+    /// A job is due while its queue is paused for input. It counts as queued again now, and enters the queue after the pause.
+    pub(crate) fn suspend(&mut self, index: JobIndex, cause: Cause) {
+        let job = &mut self.jobs[index];
+        if job.flags.contains(JobFlags::ANNOUNCED) {
+            count_queueing(job, cause);
+        }
+        self.set_due(index, Due::Suspended);
+        self.mark_changed(index, Change::Standing);
+    }
+
+    /// No node delivers a job for `pause`, since another job is about to replace it.
+    pub(crate) fn begin_hand_off(&mut self, index: JobIndex, pause: Millis, out: &mut Effects) {
+        self.take_out_of_queue(index);
+        self.set_due(index, Due::HandOff(pause));
+        self.mark_changed(index, Change::Standing);
+        self.tell_that_held_to(self.jobs[index].holders(), index, pause, Counts::NONE, out);
+    }
+
+    /// How many jobs are in a phase.
+    pub(crate) fn count_in(&self, phase: Phase) -> u64 {
+        self.in_phase[phase as usize]
+    }
+
+    /// Reports something to the layers above.
+    pub(crate) fn emit(&mut self, event: Event) {
+        self.rt.events.push_back(event);
+    }
+
+    /// A worker has a job of this queue no more. If their number is limited, another one may have one.
+    #[inline]
+    fn end_flight(&mut self, name: QueueId) {
+        if self.queues.flight_ends(name) {
+            self.ready.push(name);
+        }
+    }
+
+    /// Whether a job is prepared, or for a topic.
+    pub(crate) fn stands_apart(&self, index: JobIndex) -> bool {
+        Phase::at_rest(self.jobs.extras(&self.jobs[index])).is_parked()
+    }
+
+    /// A prepared job is committed. The caller says when it is due.
+    pub(crate) fn commit(&mut self, index: JobIndex) {
+        self.report_resolved(index);
+        let mut extras = self.jobs.extras(&self.jobs[index]).clone();
+        extras.remove(PREPARED);
+        extras.set(COMMITTED, b"");
+        self.set_phase(index, Phase::at_rest(&extras));
+        self.jobs[index].additional_deliveries = 0;
+        self.jobs.set_extras(index, extras);
+        self.mark_changed(index, Change::New);
+    }
+
+    /// A prepared job is committed or rolled back: its status check, if there is one, needs no answer any more.
+    #[cold]
+    fn report_resolved(&mut self, index: JobIndex) {
+        let job = &self.jobs[index];
+        if let Some(first) = self.jobs.extras(job).number(PREPARED).map(Millis) {
+            let queue = self.queues.name(job.queue).into();
+            self.emit(Event::PreparedJobResolved { job: job.id, queue, created: job.ctime.millis(), first });
+        }
+    }
+
+    /// Another node has the job in its queue, or a worker there has it. If it was prepared, it is no more.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn is_queued_elsewhere(&mut self, index: JobIndex) {
+        if self.jobs.extras(&self.jobs[index]).get(PREPARED).is_some() {
+            self.commit(index);
+            // The time of the next question, which may be an hour away, counts no more.
+            let due = if self.jobs[index].is_at_most_once() { Due::Never } else { Due::Restarted };
+            self.set_due(index, due);
+        }
+    }
+
+    /// Jobs may stand in this queue for which somebody waits, or for which there is no room: that is seen to at the end of the step.
+    pub(crate) fn signal(&mut self, name: QueueId) {
+        let concerns = |queue: &Queue| !queue.line.is_empty() || queue.has_excess();
+        let waited_for = self.queues.queue(name).is_some_and(concerns);
+        if waited_for || !self.nodes.is_alone() {
+            self.ready.push(name);
+        }
+    }
+}
+
+/// Whether a job may go (back) to its queue: it is not there, not done, and not one that may be delivered only once and was.
+fn may_be_queued(job: &Job) -> bool {
+    job.phase.precedes_queueing() && !(job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED))
+}
+
+/// The first queueing is what everybody expects; later ones count.
+fn count_queueing(job: &mut Job, cause: Cause) -> Counts {
+    let announced = job.flags.contains(JobFlags::ANNOUNCED);
+    job.flags.insert(JobFlags::ANNOUNCED);
+    if cause == Cause::Nack {
+        job.nacks = job.nacks.saturating_add(1);
+        return Counts::NACK;
+    }
+    if announced && !matches!(cause, Cause::Released | Cause::First) {
+        job.additional_deliveries = job.additional_deliveries.saturating_add(1);
+        return Counts::DELIVERY;
+    }
+    Counts::NONE
+}
+
+/// Why a job is queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// It was just added, here or elsewhere, and this node is the first to queue it.
+    First,
+    /// A leaving node had it, and this node is the first to queue it in its place.
+    TakenOver,
+    /// It came from the queue of another node.
+    Moved,
+    /// Its time has come: the delay is over, or the worker was silent for the retry period.
+    Timer,
+    /// ENQUEUE.
+    Command,
+    /// NACK.
+    Nack,
+    /// It was held back, and the time is over. It was counted when it was given back.
+    Released,
+}

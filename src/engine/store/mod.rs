@@ -1,0 +1,145 @@
+//! The store: jobs, queues, timers, outcomes and policies of this node, and their records for the append-only file.
+//!
+//! It keeps these consistent with each other, and decides nothing about other nodes or features. It carries the two layers
+//! below it, so that the layers above take one argument for all three.
+
+pub(crate) mod audit;
+pub(crate) mod coordinators;
+pub(crate) mod derived;
+pub(crate) mod details;
+pub(crate) mod failures;
+pub(crate) mod holders;
+pub(crate) mod job;
+pub(crate) mod job_scan;
+pub(crate) mod job_table;
+pub(crate) mod journal;
+pub(crate) mod key_index;
+pub(crate) mod lifecycle;
+pub(crate) mod memory;
+pub(crate) mod outbox;
+pub(crate) mod outcomes;
+pub(crate) mod phase;
+pub(crate) mod policy;
+pub(crate) mod queue;
+pub(crate) mod queue_table;
+pub(crate) mod recently_removed;
+pub(crate) mod replica_set;
+pub(crate) mod restore;
+pub(crate) mod retained;
+pub(crate) mod sequence;
+pub(crate) mod tenants;
+pub(crate) mod timer_wheel;
+
+use crate::bus::NodesConf;
+use crate::engine::api::effect::Effects;
+use crate::engine::cluster::Cluster;
+use crate::engine::runtime::Runtime;
+use crate::engine::runtime::event::{Event, Lifecycle};
+use crate::engine::runtime::handles::QueueId;
+use crate::types::{Ctime, Ended, UnixMillis};
+use coordinators::Coordinators;
+use holders::NodeReferences;
+use job_scan::ScanSlots;
+use job_table::JobTable;
+use journal::Journal;
+use lifecycle::losses::Losses;
+use memory::Memory;
+use outcomes::Outcomes;
+use phase::Phase;
+use policy::Storing;
+use policy::users::UserRows;
+use queue_table::QueueTable;
+use recently_removed::RecentlyRemoved;
+use restore::Restoring;
+use sequence::LogicalClock;
+use tenants::Tenants;
+use timer_wheel::TimerWheel;
+
+/// What this node knows of jobs and queues.
+pub(crate) struct Store {
+    pub(crate) rt: Runtime,
+    pub(crate) nodes: Cluster,
+    pub(crate) jobs: JobTable,
+    pub(crate) queues: QueueTable,
+    pub(crate) wheel: TimerWheel,
+    pub(crate) outcomes: Outcomes,
+    pub(crate) memory: Memory,
+    /// Queues of which something has changed in this step that may concern clients or nodes that wait, in that order.
+    pub(crate) ready: Vec<QueueId>,
+    pub(crate) recently_removed: RecentlyRemoved,
+    /// Jobs that an operator has ended while workers may have had them.
+    pub(crate) cancelled: RecentlyRemoved,
+    /// Jobs of which this node has recently refused a copy.
+    pub(crate) refused_copies: RecentlyRemoved,
+    pub(crate) coordinators: Coordinators,
+    pub(crate) references: NodeReferences,
+    pub(crate) group_clock: LogicalClock,
+    pub(crate) scan_slots: ScanSlots,
+    pub(crate) journal: Journal,
+    /// The append-only file cannot be written at the moment.
+    pub(crate) disk_fails: bool,
+    pub(crate) storing_policies: Storing,
+    pub(crate) users: UserRows,
+    /// Recently ended jobs with the reason that another node has told.
+    end_reasons: RecentlyRemoved,
+    in_phase: [u64; Phase::ALL.len()],
+    ended: Ended,
+    losses: Losses,
+    last_ctime: Ctime,
+    restoring: Restoring,
+    tenants: Tenants,
+}
+
+impl Store {
+    /// A store without jobs, with the members and policies that the last run has left.
+    pub(crate) fn new(rt: Runtime, nodes: &NodesConf, seed: u64) -> Store {
+        let mut store = Store {
+            nodes: Cluster::new(nodes, seed, rt.now),
+            jobs: JobTable::new(seed),
+            queues: QueueTable::new(seed),
+            wheel: TimerWheel::new(rt.now),
+            rt,
+            outcomes: Outcomes::default(),
+            memory: Memory::default(),
+            ready: Vec::new(),
+            recently_removed: RecentlyRemoved::new(seed),
+            cancelled: RecentlyRemoved::for_workers(seed),
+            refused_copies: RecentlyRemoved::new(seed),
+            coordinators: Coordinators::default(),
+            references: NodeReferences::default(),
+            group_clock: LogicalClock::default(),
+            scan_slots: ScanSlots::FULL,
+            journal: Journal::default(),
+            disk_fails: false,
+            storing_policies: Storing::default(),
+            users: UserRows::default(),
+            end_reasons: RecentlyRemoved::new(seed),
+            in_phase: [0; Phase::ALL.len()],
+            ended: Ended::default(),
+            losses: Losses::default(),
+            last_ctime: Ctime::default(),
+            restoring: Restoring::default(),
+            tenants: Tenants::default(),
+        };
+        store.load_policies(nodes);
+        store.note_able_nodes();
+        store.emit(Event::Lifecycle(Lifecycle::Restored));
+        store
+    }
+
+    /// When the store has background work next.
+    pub(crate) fn next_store_work(&self) -> Option<UnixMillis> {
+        let counting = self.tenants.are_counting().then_some(self.rt.now);
+        [self.losses.next_deadline(), self.outcomes.next_deadline(), counting, self.storing_policies.due()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
+        self.report_losses();
+        self.expire_outcomes();
+        self.go_on_counting();
+        self.save_changed_nodes(out);
+    }
+}

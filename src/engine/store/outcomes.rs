@@ -1,0 +1,395 @@
+//! What a job leaves behind when it is over: how and when it ended, and its result.
+//!
+//! The job itself goes as any other does. Its outcome is a row here, at every node that held the job, and in the append-only
+//! file. Outcomes are left by jobs that were added with KEEP, by those whose key stays taken for a while, by those that were
+//! acknowledged with a result, and by those for whose end a client waits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Store;
+use super::job::JobFlags;
+use super::key_index::{KeyIndex, mark_of};
+use super::phase::Phase;
+use super::retained::KeptIndex;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::types::extras::{
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEY, MAX_ENDED_IN, PLACE, PREPARED, RESULT, TOKEN, WINDOW,
+};
+use crate::types::{Derivation, EndReason, Extras, JobId, KeyMark, Millis, UnixMillis};
+
+/// How long an outcome stays that no KEEP asked for.
+pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
+
+/// The place of an outcome in a scan: a part of its job's ID that is random, and the ID.
+type Key = (u64, JobId);
+
+/// How one job ended.
+#[derive(Clone, Debug)]
+pub(crate) struct Outcome {
+    /// When it is forgotten.
+    pub(crate) until: UnixMillis,
+    /// Reason, time and result.
+    pub(crate) extras: Extras<'static>,
+}
+
+impl Outcome {
+    /// Whether a job has left it. Strict groups leave outcomes too (`groups/voter.rs`), which no client sees.
+    pub(crate) fn is_of_job(&self) -> bool {
+        self.extras.get(ENDED).is_some()
+    }
+}
+
+/// All outcomes that this node keeps.
+#[derive(Debug, Default)]
+pub(crate) struct Outcomes {
+    rows: BTreeMap<Key, Outcome>,
+    ends: BTreeSet<(UnixMillis, Key)>,
+    bytes: usize,
+    keys: KeyIndex,
+    /// Those that tell more than how the job ended.
+    pub(crate) kept: KeptIndex,
+    /// The jobs whose end clients wait for. They get an outcome even without KEEP.
+    watchers: BTreeSet<(JobId, ClientId)>,
+}
+
+fn key_of(id: &JobId) -> Key {
+    let [_, _, _, _, random @ ..] = *id.bytes();
+    let random = random.first_chunk().expect("20 bytes are left");
+    (u64::from_be_bytes(*random), *id)
+}
+
+/// What a row counts against the memory limit: an entry in each tree, with the room that trees leave free, and the list.
+fn row_bytes(outcome: &Outcome) -> usize {
+    2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>()) + outcome.extras.bytes().len()
+}
+
+impl Outcomes {
+    pub(crate) fn get(&self, id: &JobId) -> Option<&Outcome> {
+        if self.rows.is_empty() { None } else { self.rows.get(&key_of(id)) }
+    }
+
+    fn insert(&mut self, id: JobId, outcome: Outcome) {
+        let key = key_of(&id);
+        self.remove(&id);
+        self.bytes += row_bytes(&outcome);
+        self.ends.insert((outcome.until, key));
+        self.keys.insert(&outcome.extras, id);
+        self.kept.insert(&outcome.extras, id);
+        self.rows.insert(key, outcome);
+    }
+
+    fn remove(&mut self, id: &JobId) {
+        let key = key_of(id);
+        if let Some(outcome) = self.rows.remove(&key) {
+            self.bytes -= row_bytes(&outcome);
+            self.ends.remove(&(outcome.until, key));
+            self.keys.remove(&outcome.extras, *id);
+            self.kept.remove(&outcome.extras, *id);
+        }
+    }
+
+    /// Bytes that all outcomes count against the memory limit.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.keys.bytes()
+    }
+
+    /// The job that is over and still has this key to itself.
+    pub(crate) fn with_key(&self, key: KeyMark, now: UnixMillis) -> Option<JobId> {
+        let taken = |id: &JobId| {
+            let extras = &self.get(id)?.extras;
+            Some(UnixMillis(extras.number(ENDED_AT)?) + Millis(extras.number(WINDOW)?))
+        };
+        self.keys.jobs(key).find(|id| taken(id).is_some_and(|until| until > now))
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Outcomes { watchers: std::mem::take(&mut self.watchers), ..Outcomes::default() };
+    }
+
+    /// When the next outcome is forgotten.
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.ends.first().map(|(at, _)| *at)
+    }
+
+    /// Outcomes from a place on, in an order that does not change.
+    pub(crate) fn from(&self, place: u64) -> impl Iterator<Item = (u64, JobId, &Outcome)> {
+        self.rows
+            .range((place, JobId::from_bytes([0; 24]))..)
+            .map(|((place, id), outcome)| (*place, *id, outcome))
+    }
+
+    /// Recounts the rows.
+    pub(crate) fn audit(&self) -> Result<(), String> {
+        let bytes: usize = self.rows.values().map(row_bytes).sum();
+        let keys = self.rows.values().filter(|outcome| mark_of(&outcome.extras).is_some()).count();
+        if keys != self.keys.len() {
+            return Err(format!("{keys} outcomes have keys, {} keys are known", self.keys.len()));
+        }
+        if bytes != self.bytes || self.rows.len() != self.ends.len() {
+            return Err(format!(
+                "{} outcomes hold {bytes} bytes, {} are accounted",
+                self.rows.len(),
+                self.bytes
+            ));
+        }
+        Ok(())
+    }
+
+    /// A client waits for the end of a job from now on.
+    pub(crate) fn watch(&mut self, id: JobId, client: ClientId) {
+        self.watchers.insert((id, client));
+    }
+
+    pub(crate) fn unwatch(&mut self, id: JobId, client: ClientId) {
+        self.watchers.remove(&(id, client));
+    }
+
+    /// The clients that wait for the end of a job.
+    pub(crate) fn watchers_of(&self, id: JobId) -> impl Iterator<Item = ClientId> {
+        self.watchers.range((id, ClientId(0))..=(id, ClientId(u64::MAX))).map(|(_, client)| *client)
+    }
+
+    pub(crate) fn is_watched(&self, id: JobId) -> bool {
+        !self.watchers.is_empty() && self.watchers_of(id).next().is_some()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+}
+
+impl Store {
+    /// Why a job has ended of which this node knows only that it is over, and whether a worker is known to have done it.
+    pub(super) fn likely_end(&self, id: &JobId, by_worker: bool) -> EndReason {
+        let goes_on = |why| self.remembers(&successor_of(id, why));
+        if let Some(why) = TOLD_REASONS
+            .into_iter()
+            .filter(|_| !by_worker)
+            .chain([EndReason::Distributed])
+            .find(|why| self.end_reasons.contains(&with_reason(id, *why), self.rt.now))
+        {
+            return why;
+        }
+        match by_worker {
+            false if self.cancelled.contains(id, self.rt.now) => EndReason::Cancelled,
+            false if goes_on(Derivation::DeadLetter) => EndReason::Dead,
+            false if goes_on(Derivation::Move) => EndReason::Moved,
+            _ => EndReason::Acknowledged,
+        }
+    }
+
+    /// What is known of a job that is over and has left no outcome; `None` if the job is not over.
+    pub(crate) fn ended_unseen(&self, index: JobIndex) -> Option<Extras<'static>> {
+        let job = Some(&self.jobs[index]).filter(|job| job.phase == Phase::Ended)?;
+        let mut extras = Extras::NONE;
+        extras.set(ENDED, self.likely_end(&job.id, job.flags.contains(JobFlags::DONE)).word().as_bytes());
+        Some(extras)
+    }
+
+    /// A job is over: leaves its outcome, if somebody is to see it.
+    #[inline]
+    pub(crate) fn record_outcome(&mut self, index: JobIndex, why: EndReason) {
+        if self.may_record_outcome(index) {
+            self.record_wanted_outcome(index, why);
+        }
+    }
+
+    /// False for most jobs, whose end nobody is to see.
+    #[inline]
+    pub(super) fn may_record_outcome(&self, index: JobIndex) -> bool {
+        self.jobs[index].has_extras() || !self.outcomes.watchers.is_empty()
+    }
+
+    fn record_wanted_outcome(&mut self, index: JobIndex, why: EndReason) {
+        let job = &self.jobs[index];
+        let (id, extras) = (job.id, self.jobs.extras(job));
+        let is_waited_for = self.outcomes.is_watched(id);
+        if mark_of(extras).is_some() {
+            // The next job with this key must not get the same ID.
+            self.recently_removed.insert(id, self.rt.now);
+        }
+        let (keep, result) = (self.keep_of(index), extras.get(RESULT));
+        if keep.is_none() && result.is_none() && !is_waited_for {
+            return;
+        }
+        let mut outcome = self.end_now(why, result);
+        self.note_key(index, &mut outcome);
+        self.note_queue(index, &mut outcome);
+        if keep.is_some() {
+            self.note_kept(index, why, &mut outcome);
+        }
+        self.keep_outcome(id, self.rt.now + keep.unwrap_or(SHORT_KEEP), outcome);
+    }
+
+    /// How long the job's outcome is to stay, if its producer said so.
+    pub(crate) fn keep_of(&self, index: JobIndex) -> Option<Millis> {
+        let keep = self.jobs.extras(&self.jobs[index]).number(KEEP).map(Millis);
+        keep.max(self.window_left(index))
+    }
+
+    /// For how much longer the job has its key to itself, also if it ends now.
+    fn window_left(&self, index: JobIndex) -> Option<Millis> {
+        let job = &self.jobs[index];
+        // A job that ends before its commit leaves its key free.
+        let extras = Some(self.jobs.extras(job)).filter(|extras| extras.get(PREPARED).is_none())?;
+        let window = Millis(extras.number(WINDOW)?);
+        Some((job.ctime.millis() + window).since(self.rt.now)).filter(|left| *left > Millis(0))
+    }
+
+    /// Notes in the job's outcome which key it has, if that stays taken.
+    pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>) {
+        let extras = self.jobs.extras(&self.jobs[index]);
+        if let (Some(left), Some(key)) = (self.window_left(index), extras.get(KEY)) {
+            outcome.set(KEY, key);
+            outcome.set(WINDOW, &left.0.to_le_bytes());
+        }
+    }
+
+    /// Notes the job's queue in its outcome, if there are users whose rights depend on it.
+    pub(crate) fn note_queue(&self, index: JobIndex, outcome: &mut Extras<'static>) {
+        if self.knows_users()
+            && let Some(queue) = self.queue_name_of(&self.jobs[index])
+            && queue.len() <= MAX_ENDED_IN
+        {
+            outcome.set(ENDED_IN, queue);
+        }
+    }
+
+    /// A client says what came out of a job that this node does not hold: its holders are told.
+    pub(crate) fn record_foreign_outcome(&mut self, id: JobId, result: &[u8]) {
+        let outcome = self.end_now(EndReason::Acknowledged, Some(result));
+        self.keep_outcome(id, self.rt.now + SHORT_KEEP, outcome);
+    }
+
+    fn end_now(&self, why: EndReason, result: Option<&[u8]>) -> Extras<'static> {
+        let mut outcome = Extras::NONE;
+        outcome.set(ENDED, why.word().as_bytes());
+        outcome.set(ENDED_AT, &self.rt.now.0.to_le_bytes());
+        if let Some(result) = result {
+            outcome.set(RESULT, result);
+        }
+        outcome
+    }
+
+    /// Keeps an outcome, unless there is one that says as much.
+    pub(crate) fn keep_outcome(&mut self, id: JobId, mut until: UnixMillis, mut extras: Extras<'static>) {
+        if let Some(known) = self.outcomes.get(&id) {
+            let Some(result) = extras.get(RESULT).filter(|_| known.extras.get(RESULT).is_none()) else {
+                return;
+            };
+            let mut more = known.extras.clone();
+            more.set(RESULT, result);
+            (until, extras) = (until.max(known.until), more);
+        }
+        self.put_outcome(id, until, extras);
+        if self.outcomes.is_watched(id) {
+            self.emit(Event::JobEnded(id));
+        }
+    }
+
+    /// Keeps an outcome, here and in the append-only file, in place of the one with its ID.
+    pub(crate) fn put_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
+        self.log_outcome(id, until, &extras);
+        self.outcomes.insert(id, Outcome { until, extras });
+        self.rt.work_by(until);
+        if self.nodes.is_leaving() {
+            self.emit(Event::OutcomeRecorded(id));
+        }
+    }
+
+    /// Takes over an outcome from another node. False if this node knew all of it.
+    pub(crate) fn adopt_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) -> bool {
+        let (mut merged, known_until) = match self.outcomes.get(&id) {
+            Some(known) => (known.extras.clone(), known.until),
+            None => (Extras::NONE, UnixMillis(0)),
+        };
+        let mut is_new = false;
+        for (tag, value) in extras.iter() {
+            // The records of groups and rates hold numbers that only grow.
+            let is_higher = [PLACE, TOKEN].contains(&tag) && extras.number(tag) > merged.number(tag);
+            if is_higher || merged.get(tag).is_none() {
+                merged.set(tag, value);
+                is_new = true;
+            }
+        }
+        if is_new {
+            self.put_outcome(id, until.max(known_until), merged);
+            if self.outcomes.is_watched(id) {
+                self.emit(Event::JobEnded(id));
+            }
+        }
+        is_new
+    }
+
+    /// Remembers for a minute or two why a job has ended, if that does not follow from anything else.
+    pub(crate) fn note_end_reason(&mut self, id: &JobId, why: EndReason) {
+        self.end_reasons.insert(with_reason(id, why), self.rt.now);
+    }
+
+    /// Takes up an outcome from the append-only file.
+    pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
+        if until > self.rt.now {
+            self.outcomes.insert(id, Outcome { until, extras: extras.to_static() });
+            self.rt.work_by(until);
+        }
+    }
+
+    /// Forgets the outcomes whose time is over.
+    pub(super) fn expire_outcomes(&mut self) {
+        const OUTCOMES_PER_ADVANCE: usize = 1000;
+        for _ in 0..OUTCOMES_PER_ADVANCE {
+            match self.outcomes.ends.first() {
+                Some((until, (_, id))) if *until <= self.rt.now => {
+                    let id = *id;
+                    self.outcomes.remove(&id);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    /// Whether this node knows, or remembers, a job with this ID.
+    pub(crate) fn remembers(&self, id: &JobId) -> bool {
+        self.jobs.find(id).is_some()
+            || self.outcomes.get(id).is_some()
+            || self.recently_removed.contains(id, self.rt.now)
+    }
+
+    /// Whether this node has heard that the job is over. The other one hears it at this moment.
+    pub(crate) fn is_over(&self, id: &JobId) -> bool {
+        match self.jobs.find(id) {
+            Some(index) => self.jobs[index].phase == Phase::Ended,
+            None => self.recently_removed.contains(id, self.rt.now),
+        }
+    }
+
+    /// CANCELLED: an operator has ended these jobs.
+    pub(crate) fn jobs_were_cancelled(&mut self, ids: &[JobId]) {
+        ids.iter().for_each(|id| self.cancelled.insert(*id, self.rt.now));
+    }
+
+    /// Why WORKING is refused for a job that is over, or not known.
+    pub(crate) fn why_over(&self, id: Option<JobId>, otherwise: Refusal) -> Reply {
+        let cancelled = id.is_some_and(|id| self.cancelled.contains(&id, self.rt.now));
+        Reply::Refused(if cancelled { Refusal::Cancelled } else { otherwise })
+    }
+}
+
+/// The ID of the job that takes the place of this one.
+pub(crate) fn successor_of(job: &JobId, why: Derivation) -> JobId {
+    // Not of the queue, which those who do the old job after all, or move it elsewhere, may not know.
+    job.derive(why, b"")
+}
+
+/// The end reasons that holders are told. The others follow from an acknowledgement, a cancellation or a successor.
+pub(crate) const TOLD_REASONS: [EndReason; 2] = [EndReason::Dropped, EndReason::Unanswered];
+
+/// What stands for a job and the reason of its end in a set of IDs.
+fn with_reason(id: &JobId, why: EndReason) -> JobId {
+    let mut bytes = *id.bytes();
+    bytes[12] ^= why as u8;
+    JobId::from_bytes(bytes)
+}

@@ -1,0 +1,304 @@
+//! Queue policies: applying a change to the queues, telling the other nodes, and storing the map with the node table.
+//!
+//! A queue holds the policy that applies to it, resolved when the queue is created and again when the map changes. A queue
+//! without any holds an empty pointer.
+
+pub(crate) mod map;
+pub(crate) mod users;
+
+use super::Store;
+use super::job::Job;
+use super::phase::Phase;
+use super::tenants::Tenants;
+use crate::bus::{Features, Message, NodesConf};
+use crate::engine::api::effect::{Effect, Effects};
+use crate::engine::api::policy::PolicyField;
+use crate::engine::api::policy::purge::is_of_purge;
+use crate::engine::api::request::PauseState;
+use crate::engine::runtime::event::{Event, Lifecycle};
+use crate::engine::runtime::handles::QueueId;
+use crate::types::{Ctime, JobImage, Millis, PolicyRow, UnixMillis};
+use map::{PolicyMap, QueuePolicy, SCHEDULE_FIELDS};
+use users::UserRows;
+
+/// How often the map is stored at most, when changes come that nobody waits for.
+const STORED_EVERY: Millis = Millis(1000);
+/// The same if nothing has changed but the last runs of schedules. After a crash of all nodes their jobs are found by their keys.
+const RUNS_STORED_EVERY: Millis = Millis(10_000);
+
+/// How often old deletions are looked for.
+const TIDY_EVERY: Millis = Millis(3_600_000);
+
+/// When the map is stored, which is done together with the node table.
+#[derive(Debug, Default)]
+pub(crate) struct Storing {
+    last: UnixMillis,
+    /// When the changes must be stored, if there are any that are not.
+    due: Option<UnixMillis>,
+    /// When old deletions are dropped next.
+    tidy_at: UnixMillis,
+    /// Pauses are stored here. Version 0.1.0 kept them in the append-only file, from where they are taken over once.
+    keeps_pauses: bool,
+}
+
+impl Storing {
+    /// When the changes must be stored.
+    pub(crate) fn due(&self) -> Option<UnixMillis> {
+        self.due
+    }
+
+    fn not_later_than(&mut self, at: UnixMillis) -> UnixMillis {
+        *self.due.insert(self.due.map_or(at, |due| due.min(at)))
+    }
+
+    /// A client is about to hear OK about a change, so a restart must not forget it.
+    pub(crate) fn at_once(&mut self) {
+        self.due = self.due.map(|_| UnixMillis(0));
+    }
+
+    /// All is being stored now.
+    pub(crate) fn stored(&mut self, now: UnixMillis) {
+        (self.last, self.due) = (now, None);
+    }
+
+    pub(crate) fn keeps_pauses(&self) -> bool {
+        self.keeps_pauses
+    }
+}
+
+/// The name of a field and its new value; `None` deletes the field.
+pub(crate) type FieldValue = (Box<[u8]>, Option<Box<[u8]>>);
+
+impl Store {
+    /// What a queue is told to do. Costs a look at the queue; if the name has jobs but no queue yet, a search.
+    pub(crate) fn policy(&self, queue: QueueId) -> QueuePolicy {
+        self.queues.policy(queue)
+    }
+
+    /// The same for a queue that may not exist; `id` is what was found for its name.
+    pub(crate) fn policy_by_name(&self, id: Option<QueueId>, name: &[u8]) -> QueuePolicy {
+        id.map_or_else(|| self.queues.policies.told(name), |id| self.queues.policy(id))
+    }
+
+    /// Takes up what the last run has stored.
+    pub(crate) fn load_policies(&mut self, nodes: &NodesConf) {
+        let (users, policies): (Vec<_>, Vec<_>) =
+            nodes.policies.iter().cloned().partition(PolicyRow::is_of_user);
+        self.users = UserRows::new(users);
+        self.queues.policies = PolicyMap::new(&policies);
+        policies.iter().for_each(|row| self.follow_tenant(&row.queue));
+        self.storing_policies.keeps_pauses = nodes.keeps_pauses;
+        self.date_jobs_after(self.queues.policies.last_purge());
+        for name in self.queues.policies.paused_queues() {
+            let id = self.queues.intern(&name);
+            self.queues.open(id, self.rt.now);
+        }
+    }
+
+    /// Sets or deletes fields for a name, here and in the whole cluster.
+    pub(crate) fn change_policy(&mut self, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+        if values.is_empty() {
+            return;
+        }
+        let rows = self.set_rows(name, values);
+        self.policy_changed(name);
+        self.storing_policies.at_once();
+        self.note_purges(&rows);
+        self.tell_policies(name, rows, out);
+    }
+
+    /// Queues that the name stands for do what they are told now.
+    pub(crate) fn policy_changed(&mut self, name: &[u8]) {
+        self.store_policies_soon();
+        self.follow_tenant(name);
+        if !name.ends_with(b"*") && self.queues.policies.told(name).pause != PauseState::NONE {
+            // So that QSTAT and QSCAN show it.
+            let id = self.queues.intern(name);
+            self.queues.open(id, self.rt.now);
+        }
+        for id in self.queues.matching(name) {
+            self.follow_policy(id);
+        }
+        self.emit(Event::Lifecycle(Lifecycle::PolicyChanged));
+    }
+
+    /// These values were set, here or elsewhere: reports the purges among them.
+    pub(crate) fn note_purges(&mut self, rows: &[PolicyRow]) {
+        for row in rows.iter().filter(|row| is_of_purge(&row.field)) {
+            self.date_jobs_after(self.queues.policies.told(&row.queue).last_purge());
+            self.emit(Event::Purged(row.queue.clone()));
+        }
+    }
+
+    fn follow_policy(&mut self, id: QueueId) {
+        self.queues.follow_policy(id, &self.jobs);
+        self.queues.watch_idle(id, self.rt.now);
+        self.signal(id);
+    }
+
+    /// The map has changed, and is stored when its time comes.
+    fn store_policies_soon(&mut self) {
+        let due = self.storing_policies.not_later_than(self.storing_policies.last + STORED_EVERY);
+        self.rt.work_by(due);
+    }
+
+    /// Sets or deletes fields of a schedule, here and in the whole cluster.
+    pub(crate) fn change_schedule(&mut self, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+        let [.., run] = SCHEDULE_FIELDS;
+        let has_run = values.iter().all(|(field, _)| **field == *run);
+        let rows = self.set_rows(name, values);
+        if has_run {
+            let due = self.storing_policies.not_later_than(self.rt.now + RUNS_STORED_EVERY);
+            self.rt.work_by(due);
+        } else {
+            self.store_policies_soon();
+            self.storing_policies.at_once();
+        }
+        self.tell_policies(name, rows, out);
+    }
+
+    /// Another node has told something about a schedule.
+    pub(crate) fn schedule_was_told(&mut self, name: &[u8]) {
+        let due = self.storing_policies.not_later_than(self.rt.now + RUNS_STORED_EVERY);
+        self.rt.work_by(due);
+        self.emit(Event::ScheduleChanged(name.into()));
+    }
+
+    /// Puts values into this node's map, and returns what the others must hear.
+    fn set_rows(&mut self, name: &[u8], values: Vec<FieldValue>) -> Vec<PolicyRow> {
+        let stamp = Some(self.queues.policies.next_stamp(self.rt.now, self.nodes.me()));
+        let rows =
+            values.into_iter().map(|(field, value)| PolicyRow { queue: name.into(), field, value, stamp });
+        let rows: Vec<PolicyRow> = rows.collect();
+        for row in &rows {
+            self.queues.policies.insert(row);
+        }
+        rows
+    }
+
+    /// Stores the map before the reply that follows: nobody is told OK about a change that a restart would forget.
+    pub(crate) fn store_policies(&mut self, out: &mut Effects) {
+        if self.storing_policies.due.is_some() {
+            self.nodes.must_be_saved();
+            self.save_changed_nodes(out);
+        }
+    }
+
+    /// Closes or opens the ways of a queue on this node, whatever the others do, until it is told anew.
+    pub(crate) fn pause_here(&mut self, name: &[u8], state: PauseState) {
+        if self.queues.policies.pause_here(name, state) {
+            self.policy_changed(name);
+        }
+    }
+
+    /// Pauses in the append-only file are of a version that kept them there.
+    pub(crate) fn restore_pause(&mut self, name: &[u8], state: PauseState) {
+        if !self.storing_policies.keeps_pauses {
+            self.pause_here(name, state);
+        }
+    }
+
+    /// Forgets what queues are told. In a cluster the other nodes tell it again.
+    pub(crate) fn forget_policies(&mut self) {
+        if !self.queues.policies.is_empty() {
+            self.store_policies_soon();
+        }
+        self.queues.policies.clear();
+        self.tenants = Tenants::default();
+    }
+
+    /// What a file of old said about pauses until here counts no more.
+    pub(crate) fn forget_restored_pauses(&mut self) {
+        if !self.storing_policies.keeps_pauses {
+            self.queues.policies.forget_pauses_here();
+        }
+    }
+
+    /// All that the append-only file holds was taken up.
+    pub(crate) fn pauses_were_restored(&mut self) {
+        if !self.storing_policies.keeps_pauses {
+            self.store_policies_soon();
+        }
+        self.storing_policies.keeps_pauses = true;
+    }
+
+    /// Tells all nodes what has just been set for a name.
+    fn tell_policies(&mut self, name: &[u8], rows: Vec<PolicyRow>, out: &mut Effects) {
+        let able = self.nodes.those_with(Features::SKIPS);
+        let pauses = rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes());
+        self.nodes.send_all(able, &Message::Policies { rows }, out);
+        if pauses && !name.ends_with(b"*") {
+            let PauseState { input, output } = self.queues.policies.told(name).pause;
+            let message = Message::Pause { queue: name.to_vec().into(), input, output };
+            self.nodes.send_all(self.nodes.members().without(able), &message, out);
+        }
+    }
+
+    /// New jobs are later than every purge that this node knows of, whatever its clock says.
+    fn date_jobs_after(&mut self, purged_until: UnixMillis) {
+        if purged_until > UnixMillis(0) {
+            self.last_ctime = self.last_ctime.max(Ctime(Ctime::at(purged_until + Millis(1)).0 - 1));
+        }
+    }
+
+    /// Whether the queue was purged after the job was created, and the job still is to be delivered.
+    pub(crate) fn is_purged(&self, job: &Job) -> bool {
+        if job.queue == QueueId::NONE || job.phase == Phase::Ended {
+            return false;
+        }
+        self.policy(job.queue).has_purged(job.ctime, |filter| filter.admits(self.jobs.extras(job)))
+    }
+
+    /// The same for a job that comes from another node or from the file. `name` is that of its queue, if it was found.
+    #[inline]
+    pub(crate) fn is_image_purged(&self, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
+        self.policy_by_name(name, &image.queue).has_purged(image.ctime, |filter| filter.admits(&image.extras))
+    }
+
+    /// Has the node table, with the policies of queues in it, stored if it changed since it was stored last.
+    #[inline]
+    pub(crate) fn save_changed_nodes(&mut self, out: &mut Effects) {
+        if self.nodes.is_unsaved() || self.storing_policies.due().is_some_and(|due| due <= self.rt.now) {
+            self.save_nodes(out);
+        }
+    }
+
+    #[cold]
+    fn save_nodes(&mut self, out: &mut Effects) {
+        self.nodes.saved();
+        self.queues.policies.drop_old_deletions(self.rt.now);
+        self.storing_policies.stored(self.rt.now);
+        out.push(Effect::SaveNodes(Box::new(self.nodes_conf())));
+    }
+
+    /// The node table as it is stored.
+    pub(crate) fn nodes_conf(&self) -> NodesConf {
+        NodesConf {
+            policies: self.queues.policies.rows().into_iter().chain(self.users.rows()).collect(),
+            keeps_pauses: self.storing_policies.keeps_pauses(),
+            ..self.nodes.nodes_conf(&self.rt.settings, self.rt.now)
+        }
+    }
+
+    /// The node table as CLUSTER NODES shows it.
+    pub(crate) fn nodes_shown(&self) -> NodesConf {
+        self.nodes.nodes_shown(&self.rt.settings)
+    }
+
+    /// Drops the deletions that every node has heard of by now, at most once an hour.
+    pub(crate) fn tidy_policies(&mut self) {
+        if self.storing_policies.tidy_at <= self.rt.now {
+            self.queues.policies.drop_old_deletions(self.rt.now);
+            self.storing_policies.tidy_at = self.rt.now + TIDY_EVERY;
+        }
+    }
+
+    /// The latest creation time that a job which exists now can have. Jobs that this node creates from now on are younger.
+    pub(crate) fn close_generation(&mut self) -> Ctime {
+        self.date_jobs_after(self.rt.now.max(self.last_ctime.millis()));
+        self.last_ctime
+    }
+}
+
+/// Most values in one message.
+pub(crate) const ROWS: usize = 200;

@@ -1,0 +1,115 @@
+//! The users of a cluster, as text that nodes store and tell each other. The shell reads the text and applies it.
+//!
+//! They travel as rows of policies do, but have a map of their own: QCONF and DEBUG FLUSHALL do not reach it, and a full map
+//! of policies keeps nobody from removing a user. A node neither tells nor takes them while strangers can join its cluster,
+//! who would read the hashes of passwords and make themselves operators.
+
+use super::ROWS;
+use super::map::{PolicyMap, VALUE_BYTES};
+use crate::bus::{Features, Message};
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::{UserRules, UsersChange};
+use crate::engine::store::Store;
+use crate::types::{HybridClock, PolicyRow, Stamp};
+
+/// What this node knows of users.
+#[derive(Debug, Default)]
+pub(crate) struct UserRows {
+    map: PolicyMap,
+    /// What the file held when this node last read or wrote it. Stored as rows without a stamp.
+    file: UserRules,
+    /// Whether only nodes that know the secret can hear and speak.
+    pub(crate) are_shared: bool,
+    /// How often the map has changed.
+    version: u64,
+}
+
+impl UserRows {
+    pub(crate) fn new(rows: Vec<PolicyRow>) -> UserRows {
+        let (stamped, file): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.stamp.is_some());
+        UserRows { map: PolicyMap::new(&stamped), file: rules_in(file), ..UserRows::default() }
+    }
+
+    /// Everything there is to store.
+    pub(crate) fn rows(&self) -> Vec<PolicyRow> {
+        let file = self.file.iter().map(|(name, rules)| row(name.clone(), Some(rules.clone()), None));
+        self.map.rows().into_iter().chain(file).collect()
+    }
+
+    /// What other nodes may hear, if there is anything.
+    pub(crate) fn shared(&self) -> Option<&PolicyMap> {
+        (self.are_shared && !self.map.is_empty()).then_some(&self.map)
+    }
+}
+
+fn row(name: Box<[u8]>, value: Option<Box<[u8]>>, stamp: Option<Stamp>) -> PolicyRow {
+    PolicyRow { queue: name, field: PolicyRow::USER.into(), value, stamp }
+}
+
+fn rules_in(rows: Vec<PolicyRow>) -> UserRules {
+    rows.into_iter().filter_map(|row| Some((row.queue, row.value?))).collect()
+}
+
+impl Store {
+    /// The users that this node knows.
+    pub(crate) fn users(&self) -> UserRules {
+        rules_in(self.users.map.rows())
+    }
+
+    /// A number that changes whenever [`Engine::users`](crate::engine::Engine::users) does.
+    pub(crate) fn users_version(&self) -> u64 {
+        self.users.version
+    }
+
+    /// Whether this node has heard of any user, be it a removed one.
+    pub(crate) fn knows_users(&self) -> bool {
+        !self.users.map.is_empty()
+    }
+
+    /// What the file of users held when this node last read or wrote it.
+    pub(crate) fn users_in_file(&self) -> &UserRules {
+        &self.users.file
+    }
+
+    /// Whether there is room for these users. There is always room to remove one.
+    pub(crate) fn has_room_for_users(&self, users: &UserRules) -> bool {
+        let bytes = users.iter().map(|(name, rules)| VALUE_BYTES + name.len() + rules.len()).sum();
+        users.is_empty() || self.users.map.has_room_for(bytes)
+    }
+
+    /// Changes users, stores them and tells the other nodes.
+    pub(crate) fn change_users(&mut self, change: UsersChange, out: &mut Effects) {
+        /// A node remembers removed users for as long as it has this much room, so that no old file brings them back.
+        const SPARE_BYTES: usize = 2 << 20;
+        if !self.users.map.has_room_for(SPARE_BYTES) {
+            self.users.map.drop_old_deletions(self.rt.now);
+        }
+        let stamp = match change.yields {
+            // Other stamps have their milliseconds 16 bits higher.
+            true => Stamp { clock: HybridClock(self.rt.now.0), node: self.nodes.me() },
+            false => self.users.map.next_stamp(self.rt.now, self.nodes.me()),
+        };
+        let set = change.set.into_iter().map(|(name, rules)| row(name, Some(rules), Some(stamp)));
+        let removed = change.removed.into_iter().map(|name| row(name, None, Some(stamp)));
+        let rows: Vec<PolicyRow> = set.chain(removed).collect();
+        rows.iter().for_each(|row| self.take_user(row));
+        if let Some(file) = change.file {
+            self.users.file = file;
+            self.nodes.must_be_saved();
+        }
+        if self.users.are_shared {
+            let able = self.nodes.those_with(Features::SKIPS);
+            for rows in rows.chunks(ROWS) {
+                self.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
+            }
+        }
+    }
+
+    /// Takes a row if it is later than what this node knows. The step stores it: a restart must bring no user back.
+    pub(crate) fn take_user(&mut self, row: &PolicyRow) {
+        if self.users.map.insert(row) {
+            self.users.version += 1;
+            self.nodes.must_be_saved();
+        }
+    }
+}

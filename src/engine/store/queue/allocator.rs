@@ -1,0 +1,295 @@
+//! Who may deliver how many jobs of a limited queue: the books of the queue's home.
+//!
+//! A permit is the right to hand one job to a worker. The home gives permits to the nodes, this one included, as their
+//! workers ask for jobs, and never more than the limits allow:
+//!
+//! * `rate`: permits are given at even distances, or up to [`AHEAD`] earlier;
+//! * `in-flight`: permits that are on their way or not used yet count like jobs that workers have.
+//!
+//! A message may be lost with its link. So both sides tell totals: a node how many permits it has got since it asked first,
+//! the home how many it has given.
+
+use std::collections::BTreeMap;
+
+use crate::types::{NodeId, UnixMillis};
+
+/// How much earlier permits may be given than at even distances. Must exceed the time that clocks and messages take, or the
+/// rate is never reached.
+const AHEAD: u64 = 100 * NANOS_PER_MS;
+const NANOS_PER_MS: u64 = 1_000_000;
+/// How many permits a node is given at a time. It asks again when it has them.
+const MOST_WANTED: u32 = 10_000;
+/// No node gets there in a round. Greater numbers are mistakes, after which there would be no room to count.
+const MOST_RECEIVED: u64 = u64::MAX / 2;
+
+/// What a node says about itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ask {
+    /// Since when it asks this home; a node that lost count begins another round.
+    pub(crate) round: u64,
+    /// Permits that it has got in this round.
+    pub(crate) received: u64,
+    /// Jobs that its workers have, and permits that it has not used.
+    pub(crate) used: u32,
+    /// How many more it could use now.
+    pub(crate) wanted: u32,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    said: Ask,
+    /// Permits that it was given in this round.
+    given: u64,
+}
+
+impl Account {
+    fn under_way(&self) -> u32 {
+        u32::try_from(self.given - self.said.received).unwrap_or(u32::MAX)
+    }
+
+    fn is_open(&self) -> bool {
+        self.said.wanted > self.under_way()
+    }
+}
+
+/// What may be given in all. This side of a cut has its share of the limits only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Budget {
+    /// The distance between two permits; zero: none.
+    pub(crate) nanos_apart: u64,
+    /// Jobs in flight.
+    pub(crate) in_flight: u32,
+}
+
+/// Permits that a node was given, in all in a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Given {
+    pub(crate) node: NodeId,
+    pub(crate) round: u64,
+    pub(crate) total: u64,
+}
+
+/// The books.
+#[derive(Debug, Default)]
+pub(crate) struct Allocator {
+    accounts: BTreeMap<NodeId, Account>,
+    /// When the next permit would be due if all were given at even distances, in nanoseconds since 1970.
+    next_due: u64,
+    /// Who got the last one: the next in order has the next.
+    last: Option<NodeId>,
+}
+
+impl Allocator {
+    /// Takes down what a node says.
+    pub(crate) fn hear(&mut self, node: NodeId, said: Ask) {
+        if said.received > MOST_RECEIVED {
+            return;
+        }
+        let said = Ask { wanted: said.wanted.min(MOST_WANTED), ..said };
+        let account = self.accounts.entry(node).or_default();
+        if account.said.round != said.round || account.given < said.received {
+            account.given = said.received;
+        }
+        account.said = said;
+    }
+
+    /// What a node was given and may not have heard of.
+    pub(crate) fn under_way_to(&self, node: NodeId) -> Option<Given> {
+        let account = self.accounts.get(&node).filter(|account| account.under_way() > 0)?;
+        Some(Given { node, round: account.said.round, total: account.given })
+    }
+
+    /// Closes the accounts of nodes that cannot be reached.
+    pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId) -> bool) {
+        self.accounts.retain(|node, _| is_here(node));
+    }
+
+    /// Permits that count as jobs in flight.
+    pub(crate) fn used(&self) -> u32 {
+        let used = |account: &Account| account.said.used.saturating_add(account.under_way());
+        self.accounts.values().map(used).fold(0, u32::saturating_add)
+    }
+
+    /// Gives as many permits as are wanted and allowed, one after the other to all nodes in turn.
+    pub(crate) fn give(&mut self, budget: Budget, now: UnixMillis) -> Vec<Given> {
+        let (mut used, now) = (self.used(), now.0 * NANOS_PER_MS);
+        let mut given: BTreeMap<NodeId, Given> = BTreeMap::new();
+        while used < budget.in_flight && (budget.nanos_apart == 0 || self.next_due <= now + AHEAD) {
+            let Some(node) = self.next_in_turn() else { break };
+            if budget.nanos_apart > 0 {
+                self.next_due = self.next_due.max(now) + budget.nanos_apart;
+            }
+            let account = self.accounts.get_mut(&node).expect("it is its turn");
+            account.given += 1;
+            used += 1;
+            given.insert(node, Given { node, round: account.said.round, total: account.given });
+            self.last = Some(node);
+        }
+        given.into_values().collect()
+    }
+
+    /// When the rate allows another permit, if somebody wants one.
+    pub(crate) fn next_at(&self, budget: Budget) -> Option<UnixMillis> {
+        let is_wanted = self.accounts.values().any(Account::is_open) && self.used() < budget.in_flight;
+        is_wanted.then(|| UnixMillis(self.next_due.saturating_sub(AHEAD).div_ceil(NANOS_PER_MS)))
+    }
+
+    /// Until when the permits that were given count against the rate.
+    pub(crate) fn busy_until(&self) -> UnixMillis {
+        UnixMillis(self.next_due / NANOS_PER_MS)
+    }
+
+    /// The permits that were given count against the rate no more.
+    pub(super) fn forget_pace(&mut self) {
+        self.next_due = 0;
+    }
+
+    fn next_in_turn(&self) -> Option<NodeId> {
+        let open = |node: &NodeId| self.accounts[node].is_open();
+        let after = self.accounts.keys().filter(|node| Some(**node) > self.last).find(|node| open(node));
+        after.or_else(|| self.accounts.keys().find(|node| open(node))).copied()
+    }
+
+    /// Whether a node wants permits that it has not been given.
+    pub(crate) fn is_wanting(&self, node: NodeId) -> bool {
+        self.accounts.get(&node).is_some_and(Account::is_open)
+    }
+
+    /// Permits that were given earlier, or by another coordinator, count against the rate until then.
+    pub(crate) fn resume_pace(&mut self, until: UnixMillis) {
+        self.next_due = self.next_due.max(until.0.saturating_mul(NANOS_PER_MS));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// A node whose workers take jobs as soon as they may, and its link with the home, on which everything takes a while.
+    #[derive(Default)]
+    struct Node {
+        ask: Ask,
+        workers: u32,
+        asks: VecDeque<(u64, Ask)>,
+        answers: VecDeque<(u64, u64)>,
+    }
+
+    #[derive(Clone, Debug)]
+    enum Event {
+        /// So many workers of a node want a job.
+        Want(usize, u32),
+        /// So many workers of a node are done.
+        Done(usize, u32),
+        /// What is on its way to and from a node is lost.
+        Reset(usize),
+    }
+
+    fn event() -> impl Strategy<Value = (u64, Event)> {
+        let node = 0..3usize;
+        let event = prop_oneof![
+            5 => (node.clone(), 1..20u32).prop_map(|(node, count)| Event::Want(node, count)),
+            5 => (node.clone(), 1..20u32).prop_map(|(node, count)| Event::Done(node, count)),
+            1 => node.prop_map(Event::Reset),
+        ];
+        (0..30u64, event)
+    }
+
+    fn id(node: usize) -> NodeId {
+        NodeId::from_bytes([node as u8 + 1; 20])
+    }
+
+    proptest! {
+        #[test]
+        fn no_more_jobs_go_than_the_limits_allow(
+            events in prop::collection::vec(event(), 1..200),
+            per_sec in 1..2000u64,
+            in_flight in 1..30u32,
+            latency in 0..5u64,
+        ) {
+            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, in_flight };
+            let (mut allocator, mut nodes) = (Allocator::default(), [(); 3].map(|()| Node::default()));
+            let mut deliveries: Vec<u64> = Vec::new();
+            let mut events = events.into_iter();
+            let (mut now, mut next) = (1_000_000, events.next());
+            let mut left = 300;
+            while next.is_some() || left > 0 {
+                now += 1;
+                left -= u32::from(next.is_none()).min(left);
+                while let Some((wait, event)) = &next {
+                    if *wait > 0 {
+                        next = Some((wait - 1, event.clone()));
+                        break;
+                    }
+                    match *event {
+                        Event::Want(node, count) => nodes[node].workers += count,
+                        Event::Done(node, count) => {
+                            nodes[node].ask.used = nodes[node].ask.used.saturating_sub(count);
+                        }
+                        Event::Reset(node) => {
+                            nodes[node].asks.clear();
+                            nodes[node].answers.clear();
+                        }
+                    }
+                    next = events.next();
+                }
+                for (at, node) in nodes.iter_mut().enumerate() {
+                    node.ask.wanted = node.workers;
+                    node.asks.push_back((now + latency, node.ask));
+                    while node.asks.front().is_some_and(|(due, _)| *due <= now) {
+                        allocator.hear(id(at), node.asks.pop_front().expect("it is there").1);
+                        let again = allocator.under_way_to(id(at));
+                        node.answers.extend(again.map(|given| (now + latency, given.total)));
+                    }
+                }
+                for given in allocator.give(budget, UnixMillis(now)) {
+                    let at = (0..3).find(|at| id(*at) == given.node).expect("a node");
+                    nodes[at].answers.push_back((now + latency, given.total));
+                }
+                for node in &mut nodes {
+                    while node.answers.front().is_some_and(|(due, _)| *due <= now) {
+                        let total = node.answers.pop_front().expect("it is there").1;
+                        let fresh = total - node.ask.received;
+                        node.ask.received = total;
+                        // Each is used at once, or counts as used until it is.
+                        node.ask.used += fresh as u32;
+                        node.workers = node.workers.saturating_sub(fresh as u32);
+                        deliveries.extend((0..fresh).map(|_| now));
+                    }
+                }
+                let out: u32 = nodes.iter().map(|node| node.ask.used).sum();
+                prop_assert!(out <= in_flight, "{out} jobs are in flight");
+            }
+            // In any span there are as many as the rate allows, one more, and what may follow later, here with the messages.
+            for (first, begin) in deliveries.iter().enumerate() {
+                for (last, end) in deliveries.iter().enumerate().skip(first) {
+                    let most = (end - begin + 100 + 2 * latency) * per_sec / 1000 + 2;
+                    prop_assert!((last - first) as u64 <= most, "{} in {} ms", last - first + 1, end - begin);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_rate_is_reached_though_clocks_and_messages_take_their_time() {
+        for per_sec in [2, 10, 100, 3000] {
+            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, in_flight: u32::MAX };
+            let (mut allocator, mut ask, mut now) = (Allocator::default(), Ask::default(), 1_000_000);
+            while now < 1_020_000 {
+                // The home is called a little late, and hears a little later that workers are there again.
+                let due = allocator.next_at(budget).map_or(0, |at| at.0);
+                now = (now + 2).max(due + 1);
+                ask.wanted = 100;
+                allocator.hear(id(0), ask);
+                ask.received += allocator
+                    .give(budget, UnixMillis(now))
+                    .first()
+                    .map_or(0, |given| given.total - ask.received);
+            }
+            assert!(ask.received * 100 >= 95 * 20 * per_sec, "{} of {} a second", ask.received, 20 * per_sec);
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! What the coordinator of a queue knows: which nodes have workers without jobs, and which have jobs without workers.
+//!
+//! Nodes that meet leave the lists at once, so there is never one of each kind, unless it is the same node or one could
+//! not reach the other.
+
+use std::collections::VecDeque;
+
+use crate::types::{Millis, NodeId, UnixMillis};
+
+/// How long a word counts. Nodes repeat theirs after half a minute at the latest.
+const LIFETIME: Millis = Millis(65_000);
+
+/// How long a node that had jobs is asked for more before it has said that there are more.
+const RECENT: Millis = Millis(1000);
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    node: NodeId,
+    jobs: u32,
+    until: UnixMillis,
+}
+
+/// Who waits for whom, in the order in which they came.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Directory {
+    seeking: VecDeque<Entry>,
+    offering: VecDeque<Entry>,
+    /// Who had jobs last, and may have more than it had said.
+    exhausted: Option<(NodeId, UnixMillis)>,
+}
+
+/// Two nodes that have found each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pair {
+    pub(crate) holder: NodeId,
+    pub(crate) seeker: NodeId,
+    pub(crate) jobs: u32,
+}
+
+impl Directory {
+    /// Workers at a node want so many jobs, in addition to what they wanted before, or in all.
+    pub(crate) fn seek(&mut self, node: NodeId, jobs: u32, in_all: bool, now: UnixMillis) {
+        let before = if in_all { 0 } else { jobs_of(&self.seeking, node) };
+        set(&mut self.seeking, node, before.saturating_add(jobs), now);
+    }
+
+    /// Workers at a node want so many jobs less.
+    pub(crate) fn withdraw(&mut self, node: NodeId, jobs: u32, now: UnixMillis) {
+        let before = jobs_of(&self.seeking, node);
+        set(&mut self.seeking, node, before.saturating_sub(jobs), now);
+    }
+
+    /// So many jobs wait at a node in all, for which it has no worker.
+    pub(crate) fn offer(&mut self, node: NodeId, jobs: u32, now: UnixMillis) {
+        set(&mut self.offering, node, jobs, now);
+        self.exhausted = self.exhausted.filter(|(last, _)| *last != node);
+    }
+
+    /// Who is to be asked for a job on behalf of a client that waits for nothing but an answer.
+    pub(crate) fn take_for_poll(&mut self, seeker: NodeId, now: UnixMillis) -> Option<NodeId> {
+        let last = |directory: &Directory| {
+            directory.exhausted.filter(|(node, at)| *node != seeker && now.since(*at) < RECENT)
+        };
+        self.take(seeker, 1, now).map(|(node, _)| node).or_else(|| Some(last(self)?.0))
+    }
+
+    /// One job more waits at a node.
+    pub(crate) fn offer_more(&mut self, node: NodeId, now: UnixMillis) {
+        let before = jobs_of(&self.offering, node);
+        set(&mut self.offering, node, before.saturating_add(1), now);
+    }
+
+    /// The next two that fit together.
+    pub(crate) fn next_pair(&mut self, now: UnixMillis) -> Option<Pair> {
+        for list in [&mut self.seeking, &mut self.offering] {
+            list.retain(|entry| entry.until > now);
+        }
+        for at in 0..self.seeking.len() {
+            let Entry { node: seeker, jobs: wanted, .. } = self.seeking[at];
+            if let Some((holder, jobs)) = self.take(seeker, wanted, now) {
+                self.withdraw(seeker, jobs, now);
+                return Some(Pair { holder, seeker, jobs });
+            }
+        }
+        None
+    }
+
+    /// Jobs for a node: who has them, and how many of those wanted. The next one asks another node, so that none is
+    /// emptied before the others.
+    pub(crate) fn take(&mut self, seeker: NodeId, wanted: u32, now: UnixMillis) -> Option<(NodeId, u32)> {
+        let fits = |entry: &Entry| entry.node != seeker && entry.until > now;
+        let at = self.offering.iter().position(fits)?;
+        let entry = self.offering.remove(at).expect("it was found there");
+        let jobs = wanted.min(entry.jobs);
+        if entry.jobs > jobs {
+            self.offering.push_back(Entry { jobs: entry.jobs - jobs, ..entry });
+        } else {
+            self.exhausted = Some((entry.node, now));
+        }
+        Some((entry.node, jobs))
+    }
+}
+
+fn jobs_of(list: &VecDeque<Entry>, node: NodeId) -> u32 {
+    list.iter().find(|entry| entry.node == node).map_or(0, |entry| entry.jobs)
+}
+
+fn set(list: &mut VecDeque<Entry>, node: NodeId, jobs: u32, now: UnixMillis) {
+    let until = now + LIFETIME;
+    match list.iter().position(|entry| entry.node == node) {
+        Some(at) if jobs == 0 => drop(list.remove(at)),
+        Some(at) => list[at] = Entry { node, jobs, until },
+        None if jobs == 0 => {}
+        None => list.push_back(Entry { node, jobs, until }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
+
+    fn node(n: u8) -> NodeId {
+        NodeId::from_bytes([n; 20])
+    }
+
+    #[test]
+    fn nodes_meet_in_the_order_in_which_they_came_and_holders_take_turns() {
+        let mut directory = Directory::default();
+        directory.seek(node(1), 1, false, NOW);
+        directory.seek(node(2), 2, false, NOW);
+        directory.seek(node(1), 1, false, NOW);
+        assert_eq!(directory.next_pair(NOW), None);
+        directory.offer(node(3), 2, NOW);
+        directory.offer(node(4), 9, NOW);
+        let pair = |holder, seeker, jobs| Some(Pair { holder: node(holder), seeker: node(seeker), jobs });
+        assert_eq!(directory.next_pair(NOW), pair(3, 1, 2));
+        assert_eq!(directory.next_pair(NOW), pair(4, 2, 2));
+        assert_eq!(directory.next_pair(NOW), None);
+        assert_eq!(directory.take(node(5), 1, NOW), Some((node(4), 1)));
+        directory.offer(node(4), 0, NOW);
+        assert_eq!(directory.take(node(5), 1, NOW), None);
+        assert_eq!(directory.take_for_poll(node(5), NOW), Some(node(3)), "it may have more");
+        directory.offer(node(3), 0, NOW);
+        assert_eq!(directory.take_for_poll(node(5), NOW), None);
+    }
+
+    #[test]
+    fn nobody_meets_itself_and_old_words_count_no_more() {
+        let mut directory = Directory::default();
+        directory.offer(node(1), 1, NOW);
+        directory.seek(node(1), 1, false, NOW);
+        assert_eq!(directory.next_pair(NOW), None);
+        directory.seek(node(2), 5, true, NOW + LIFETIME);
+        assert_eq!(directory.next_pair(NOW + LIFETIME), None);
+        directory.offer(node(1), 3, NOW + LIFETIME);
+        directory.withdraw(node(2), 4, NOW + LIFETIME);
+        let pair = Pair { holder: node(1), seeker: node(2), jobs: 1 };
+        assert_eq!(directory.next_pair(NOW + LIFETIME), Some(pair));
+    }
+}

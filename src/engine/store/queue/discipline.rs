@@ -1,0 +1,569 @@
+//! What a queue does beyond "first in, first out": priorities, aging, the last job first, no more jobs than there is room for.
+//!
+//! A queue whose jobs all have the priority 0, and that was told nothing about its order, has no discipline: its jobs lie
+//! in [`Lanes`] of its own. Otherwise there are lanes for each priority in use, the 0 included. Each has a rank, which
+//! follows from its first job, and the next job is that of the lane with the least rank. So a priority costs what its
+//! lanes cost, whichever number it has. Jobs of groups wait beside the lanes (`groups.rs`).
+//!
+//! What `audit` checks: no lane is empty, each has the rank that follows from its first job, and the length is right.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::{self, Peekable};
+
+use super::groups::{Groups, Head, Stage};
+use super::lanes::Lanes;
+use super::limiter::{Limiter, Limits};
+use super::rules::{Rank, Rules, priority_of};
+use crate::engine::api::policy::values::{Overflow, QueueOrder};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::job_table::JobTable;
+use crate::engine::store::job_table::groups::GroupId;
+use crate::types::UnixMillis;
+
+/// Who takes a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Taker {
+    /// A worker of this node.
+    Worker,
+    /// Another node, for its workers.
+    Node,
+}
+
+struct Lane {
+    lanes: Lanes,
+    rank: Rank,
+}
+
+impl Lane {
+    fn first(&self, rules: Rules, jobs: &JobTable) -> Option<JobIndex> {
+        match rules.order {
+            QueueOrder::Fifo => self.lanes.first(jobs),
+            QueueOrder::Lifo => self.lanes.last(jobs),
+        }
+    }
+
+    /// All jobs, in the order in which they will be handed out or the other way round.
+    fn iter<'a>(&'a self, order: QueueOrder, jobs: &'a JobTable) -> LaneIter<'a> {
+        let jobs: Box<dyn Iterator<Item = JobIndex> + 'a> = match order {
+            QueueOrder::Fifo => Box::new(self.lanes.iter(jobs)),
+            QueueOrder::Lifo => Box::new(self.lanes.iter_rev(jobs)),
+        };
+        jobs.peekable()
+    }
+}
+
+type LaneIter<'a> = Peekable<Box<dyn Iterator<Item = JobIndex> + 'a>>;
+
+/// The jobs of a queue that is not plain.
+#[derive(Default)]
+pub(super) struct Discipline {
+    rules: Rules,
+    /// By priority.
+    lanes: BTreeMap<i64, Lane>,
+    /// The ranks of all lanes.
+    ranks: BTreeSet<Rank>,
+    pub(super) groups: Groups,
+    /// Whether a ready job of a group comes before all jobs in the lanes.
+    is_group_next: bool,
+    /// The place in a fair round of the jobs without a group, which take turns like one more group.
+    ticket: u64,
+    /// Whether a worker has asked for a job since somebody looked last.
+    pub(super) was_asked: bool,
+    /// Jobs in all, those of groups included.
+    len: usize,
+    /// Of the bodies, if that matters.
+    bytes: u64,
+    /// Jobs and bytes that may wait although the limits are lower, since jobs came back. A new job displaces only its share.
+    tolerated: (u64, u64),
+    /// Keeps the limits, if there are any.
+    pub(super) limiter: Option<Box<Limiter>>,
+}
+
+impl Discipline {
+    pub(super) fn new(rules: Rules) -> Box<Discipline> {
+        let mut discipline = Discipline { rules, ..Discipline::default() };
+        discipline.follow_limits();
+        Box::new(discipline)
+    }
+
+    /// Takes over all jobs of a queue that had no discipline.
+    pub(super) fn take_over(&mut self, plain: Lanes, jobs: &JobTable) {
+        self.len = plain.len();
+        if self.len > 0 {
+            self.lanes.insert(0, Lane { lanes: plain, rank: (0, Reverse(0)) });
+            self.rank_anew(jobs);
+            self.count_bytes(jobs);
+        }
+    }
+
+    /// Whether the queue can do without, until the next job with a priority or a group comes.
+    pub(super) fn is_needless(&self) -> bool {
+        self.len == 0 && self.rules == Rules::default()
+    }
+
+    pub(super) fn set_rules(&mut self, rules: Rules, jobs: &JobTable) {
+        let before = std::mem::replace(&mut self.rules, rules);
+        if before == rules {
+            return;
+        }
+        if before.room != rules.room {
+            self.tolerated = (0, 0);
+        }
+        self.follow_limits();
+        self.rank_anew(jobs);
+        self.groups.follow_rules(rules, jobs);
+        self.note_next(jobs);
+        self.count_bytes(jobs);
+    }
+
+    fn follow_limits(&mut self) {
+        match self.rules.limits == Limits::default() {
+            true => self.limiter = None,
+            false => self.limiter.get_or_insert_default().follow(self.rules.limits),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Whether a job waits that may go now.
+    pub(super) fn has_next(&self, taker: Taker) -> bool {
+        let needs_no_vote =
+            taker == Taker::Node || self.groups.first_granted().is_some() || self.is_lane_open();
+        self.may_go() > 0 && needs_no_vote && self.is_permitted(taker)
+    }
+
+    /// Whether a worker may have a job without a group. Such jobs do not wait for a vote that has begun.
+    fn is_lane_open(&self) -> bool {
+        !self.ranks.is_empty() && (!self.is_group_next || self.groups.asked() > 0)
+    }
+
+    /// The job about which the nodes should vote next, if so many workers want a job.
+    pub(super) fn next_to_vote_on(&self, workers: usize) -> Option<JobIndex> {
+        let is_wanted = self.groups.asked() < workers && self.groups.first_granted().is_none();
+        let (_, job) = self.groups.first_ready()?;
+        (is_wanted && self.is_group_next && !self.rules.pause.output).then_some(job)
+    }
+
+    pub(super) fn set_stage(&mut self, head: Head, stage: Stage, jobs: &JobTable) {
+        self.groups.set_stage(head, stage);
+        self.note_next(jobs);
+    }
+
+    pub(super) fn follow_group(&mut self, group: GroupId, jobs: &JobTable) {
+        self.groups.follow(group, self.rules, jobs);
+        self.note_next(jobs);
+    }
+
+    fn note_next(&mut self, jobs: &JobTable) {
+        self.is_group_next = self.groups.first_ready().is_some_and(|(turn, _)| {
+            self.first_of_lanes(jobs).is_none_or(|job| turn < self.rules.turn(jobs, job, self.ticket))
+        });
+    }
+
+    fn first_of_lanes(&self, jobs: &JobTable) -> Option<JobIndex> {
+        let (_, Reverse(priority)) = self.ranks.first()?;
+        self.lanes[priority].first(self.rules, jobs)
+    }
+
+    /// How many jobs may go to other nodes.
+    pub(super) fn may_go(&self) -> usize {
+        if self.rules.pause.output { 0 } else { self.len - self.behind_groups() }
+    }
+
+    /// How many jobs wait for their turn in their groups.
+    pub(super) fn behind_groups(&self) -> usize {
+        self.groups.by_age.len() - self.groups.may_go(self.rules)
+    }
+
+    /// Jobs go from node to node without a permit.
+    fn is_permitted(&self, taker: Taker) -> bool {
+        taker == Taker::Node || self.limiter.as_ref().is_none_or(|limiter| limiter.has_permit())
+    }
+
+    /// Whether more jobs wait than there is room for, so that some must end.
+    pub(super) fn has_excess(&self) -> bool {
+        let room = self.rules.room;
+        let over = |now: u64, tolerated: u64| if now > tolerated { now } else { 0 };
+        room.overflow != Overflow::Reject
+            && room.is_exceeded(over(self.len as u64, self.tolerated.0), over(self.bytes, self.tolerated.1))
+    }
+
+    /// The jobs that wait now may stay, whatever the limits say.
+    pub(super) fn tolerate_excess(&mut self) {
+        self.tolerated = (self.len as u64, self.bytes);
+    }
+
+    /// Bytes of the bodies, if the queue has a limit on them.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The job that ends first, and how.
+    pub(super) fn excess(&self, jobs: &JobTable) -> Option<(JobIndex, Overflow)> {
+        let overflow = self.rules.room.overflow;
+        let least_urgent = self.lanes.values().take(1).map(|lane| &lane.lanes);
+        let lanes = least_urgent.chain([&self.groups.by_age]).filter(|_| self.has_excess());
+        let job = match overflow {
+            Overflow::DropNewest => lanes
+                .filter_map(|lanes| lanes.last(jobs))
+                .min_by_key(|job| (priority_of(jobs, *job), Reverse(jobs[*job].order()))),
+            _ => lanes
+                .filter_map(|lanes| lanes.first(jobs))
+                .min_by_key(|job| (priority_of(jobs, *job), jobs[*job].order())),
+        };
+        Some((job?, overflow))
+    }
+
+    /// Adds a job, which must be in no queue, at its place in the order.
+    pub(super) fn push(&mut self, jobs: &mut JobTable, job: JobIndex) {
+        self.len += 1;
+        if self.rules.room.counts_bytes() {
+            self.bytes += jobs[job].body.len() as u64;
+        }
+        match jobs.member(job) {
+            Some(member) => self.groups.push(member, self.rules, jobs),
+            None => self.push_to_lane(jobs, job),
+        }
+        self.note_next(jobs);
+    }
+
+    fn push_to_lane(&mut self, jobs: &mut JobTable, job: JobIndex) {
+        let priority = priority_of(jobs, job);
+        let rank = self.rules.rank(priority, &jobs[job]);
+        let lane = self.lanes.entry(priority).or_insert_with(|| {
+            self.ranks.insert(rank);
+            Lane { lanes: Lanes::default(), rank }
+        });
+        lane.lanes.push(jobs, job);
+        self.follow_first(jobs, priority);
+    }
+
+    /// Takes the next job that may go.
+    pub(super) fn take_next(
+        &mut self,
+        jobs: &mut JobTable,
+        now: UnixMillis,
+        taker: Taker,
+    ) -> Option<JobIndex> {
+        self.was_asked |= taker == Taker::Worker;
+        if !self.has_next(taker) {
+            return None;
+        }
+        let job = match (self.groups.first_granted(), taker) {
+            (Some((_, until)), Taker::Worker) if until <= now => return None,
+            (Some((job, _)), _) => job,
+            (None, Taker::Node) if self.is_group_next => self.groups.first_ready()?.1,
+            (None, _) => {
+                self.ticket = self.groups.draw_ticket();
+                self.first_of_lanes(jobs)?
+            }
+        };
+        self.remove(jobs, job);
+        if taker == Taker::Worker
+            && let Some(limiter) = &mut self.limiter
+        {
+            limiter.use_permit();
+        }
+        Some(job)
+    }
+
+    /// Takes out a job that waits here, whatever its place.
+    pub(super) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
+        self.len -= 1;
+        if self.rules.room.counts_bytes() {
+            self.bytes -= jobs[job].body.len() as u64;
+        }
+        self.tolerated = (self.tolerated.0.min(self.len as u64), self.tolerated.1.min(self.bytes));
+        if let Some(member) = jobs.member(job) {
+            self.groups.remove(member, self.rules, jobs);
+        } else {
+            let priority = priority_of(jobs, job);
+            let lane = self.lanes.get_mut(&priority).expect("a job that waits has a lane");
+            lane.lanes.remove(jobs, job);
+            self.follow_first(jobs, priority);
+        }
+        self.note_next(jobs);
+    }
+
+    /// All jobs in the order in which they will be handed out, and behind them the jobs of groups, by age.
+    pub(super) fn iter<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        self.iter_lanes(jobs).chain(self.groups.by_age.iter(jobs))
+    }
+
+    /// Looks at no lane before its turn comes.
+    fn iter_lanes<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        let mut to_come = self.ranks.iter().peekable();
+        let mut begun: BTreeMap<Rank, LaneIter<'a>> = BTreeMap::new();
+        iter::from_fn(move || {
+            let first = begun.first_key_value().map(|(rank, _)| *rank);
+            if let Some(rank) = to_come.next_if(|rank| first.is_none_or(|first| **rank < first)) {
+                let (_, Reverse(priority)) = rank;
+                begun.insert(*rank, self.lanes[priority].iter(self.rules.order, jobs));
+            }
+            let ((_, Reverse(priority)), mut lane) = begun.pop_first()?;
+            let job = lane.next();
+            if let Some(next) = lane.peek() {
+                begun.insert(self.rules.rank(priority, &jobs[*next]), lane);
+            }
+            job
+        })
+    }
+
+    /// All jobs, the last one first.
+    pub(super) fn iter_rev<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        self.groups.by_age.iter_rev(jobs).chain(self.iter_lanes_rev(jobs))
+    }
+
+    fn iter_lanes_rev<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        let back = match self.rules.order {
+            QueueOrder::Fifo => QueueOrder::Lifo,
+            QueueOrder::Lifo => QueueOrder::Fifo,
+        };
+        let mut begun: BTreeMap<Rank, LaneIter<'a>> = BTreeMap::new();
+        for (priority, lane) in &self.lanes {
+            let mut lane = lane.iter(back, jobs);
+            let last = *lane.peek().expect("no lane is empty");
+            begun.insert(self.rules.rank(*priority, &jobs[last]), lane);
+        }
+        iter::from_fn(move || {
+            let ((_, Reverse(priority)), mut lane) = begun.pop_last()?;
+            let job = lane.next();
+            if let Some(next) = lane.peek() {
+                begun.insert(self.rules.rank(priority, &jobs[*next]), lane);
+            }
+            job
+        })
+    }
+
+    /// The jobs of each priority, and the jobs of groups.
+    pub(super) fn lanes(&self) -> impl Iterator<Item = &Lanes> {
+        self.lanes.values().map(|lane| &lane.lanes).chain([&self.groups.by_age])
+    }
+
+    /// A lane may have another first job than before, or none.
+    fn follow_first(&mut self, jobs: &JobTable, priority: i64) {
+        let lane = self.lanes.get_mut(&priority).expect("the caller has just changed it");
+        match lane.first(self.rules, jobs) {
+            Some(first) => {
+                let rank = self.rules.rank(priority, &jobs[first]);
+                if rank != lane.rank {
+                    self.ranks.remove(&lane.rank);
+                    self.ranks.insert(rank);
+                    lane.rank = rank;
+                }
+            }
+            None => {
+                self.ranks.remove(&lane.rank);
+                self.lanes.remove(&priority);
+            }
+        }
+    }
+
+    fn rank_anew(&mut self, jobs: &JobTable) {
+        self.ranks.clear();
+        for (priority, lane) in &mut self.lanes {
+            let first = lane.first(self.rules, jobs).expect("no lane is empty");
+            lane.rank = self.rules.rank(*priority, &jobs[first]);
+            self.ranks.insert(lane.rank);
+        }
+    }
+
+    fn count_bytes(&mut self, jobs: &JobTable) {
+        self.bytes = if self.rules.room.counts_bytes() { self.bytes_of_all(jobs) } else { 0 };
+    }
+
+    fn bytes_of_all(&self, jobs: &JobTable) -> u64 {
+        self.lanes().flat_map(|lanes| lanes.iter(jobs)).map(|job| jobs[job].body.len() as u64).sum()
+    }
+
+    /// Recounts everything.
+    pub(super) fn audit(&self, jobs: &JobTable) -> Result<(), String> {
+        self.groups.audit(self.rules, jobs)?;
+        let mut len = self.groups.by_age.len();
+        for (priority, lane) in &self.lanes {
+            lane.lanes.audit(jobs)?;
+            len += lane.lanes.len();
+            let first = lane.first(self.rules, jobs).ok_or(format!("no job has the priority {priority}"))?;
+            let rank = self.rules.rank(*priority, &jobs[first]);
+            if rank != lane.rank || !self.ranks.contains(&rank) {
+                return Err(format!("priority {priority} has the rank {:?}, not {rank:?}", lane.rank));
+            }
+            if let Some(job) = lane.lanes.iter(jobs).find(|job| priority_of(jobs, *job) != *priority) {
+                return Err(format!("{} is among jobs of priority {priority}", jobs[job].id));
+            }
+        }
+        if self.rules.room.counts_bytes() && self.bytes != self.bytes_of_all(jobs) {
+            return Err(format!("{} bytes are counted, not {}", self.bytes, self.bytes_of_all(jobs)));
+        }
+        let (ranks, lanes) = (self.ranks.len(), self.lanes.len());
+        if (ranks, len) != (lanes, self.len) {
+            return Err(format!(
+                "{lanes} lanes with {len} jobs, {ranks} ranks and {} jobs counted",
+                self.len
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::engine::api::policy::Policy;
+    use crate::engine::store::job::Job;
+    use crate::engine::store::job::tests::sample;
+    use crate::engine::store::policy::map::QueuePolicy;
+    use crate::engine::store::queue::Queue;
+    use crate::engine::store::queue::capacity::Capacity;
+    use crate::types::Millis;
+    use crate::types::extras::PRIORITY;
+    use crate::types::value::ByteSize;
+    use crate::types::{Body, Ctime, Extras, JobId, Span32, UnixMillis};
+
+    const NOW: UnixMillis = UnixMillis(5_000_000);
+
+    #[derive(Clone, Debug)]
+    enum Op {
+        /// A job with this priority, created at this second.
+        Push(i64, u64),
+        Take,
+        /// One that waits.
+        Remove(usize),
+        /// Seconds of aging, and the order.
+        Tell(u64, QueueOrder, bool),
+    }
+
+    fn op() -> impl Strategy<Value = Op> {
+        let order = prop_oneof![Just(QueueOrder::Fifo), Just(QueueOrder::Lifo)];
+        prop_oneof![
+            6 => (prop_oneof![3 => Just(0), 4 => -2..3i64, 1 => Just(32_767), 1 => Just(-32_768)], 0..50u64)
+                .prop_map(|(priority, at)| Op::Push(priority, at)),
+            3 => Just(Op::Take),
+            2 => any::<usize>().prop_map(Op::Remove),
+            1 => (prop_oneof![Just(0), 1..20u64], order, prop::bool::weighted(0.2))
+                .prop_map(|(aging, order, closed)| Op::Tell(aging, order, closed)),
+        ]
+    }
+
+    fn add(jobs: &mut JobTable, job: Job, priority: i64) -> JobIndex {
+        let job = jobs.insert(job);
+        if priority != 0 {
+            let mut extras = Extras::NONE;
+            extras.set(PRIORITY, &priority.to_le_bytes());
+            jobs.set_extras(job, extras);
+        }
+        job
+    }
+
+    /// A job as the model sees it: priority, creation time, and the job.
+    type Waiting = (i64, Ctime, JobIndex);
+
+    /// The jobs in the order in which they are to be handed out, by the words of the manual.
+    fn sorted(model: &[Waiting], policy: &Policy, jobs: &JobTable) -> Vec<JobIndex> {
+        let mut model = model.to_vec();
+        let aging = policy.aging.millis().0 as f64;
+        let urgency = |(priority, created, _): &Waiting| {
+            let waits = NOW.since(created.millis()).0 as f64;
+            let steps = if aging > 0.0 && policy.order == QueueOrder::Fifo { waits / aging } else { 0.0 };
+            *priority as f64 + steps
+        };
+        model.sort_by(|a, b| {
+            let (older, younger) = if policy.order == QueueOrder::Fifo { (a, b) } else { (b, a) };
+            let by_age = jobs[older.2].order().cmp(&jobs[younger.2].order());
+            let by_urgency = urgency(b).total_cmp(&urgency(a));
+            let is_equal = (urgency(b) - urgency(a)).abs() < 1e-6;
+            if is_equal { b.0.cmp(&a.0) } else { by_urgency }.then(by_age)
+        });
+        model.into_iter().map(|(.., job)| job).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn the_next_job_is_the_most_urgent_and_of_equals_the_first_or_the_last(ops in prop::collection::vec(op(), 1..120)) {
+            let (mut jobs, mut policy) = (JobTable::new(1), Policy::DEFAULT);
+            let mut queue = Queue::new(QueuePolicy::default(), NOW);
+            let mut model: Vec<Waiting> = Vec::new();
+            for (number, op) in ops.into_iter().enumerate() {
+                match op {
+                    Op::Push(priority, at) => {
+                        let created = Ctime::at(UnixMillis(at * 1000)).0;
+                        let job = add(&mut jobs, sample(number as u32, created), priority);
+                        queue.push(&mut jobs, job, NOW);
+                        model.push((priority, jobs[job].ctime, job));
+                    }
+                    Op::Take => {
+                        let next = sorted(&model, &policy, &jobs).first().copied().filter(|_| !policy.pause.output);
+                        prop_assert_eq!(queue.has_next(), next.is_some());
+                        prop_assert_eq!(queue.take_next(&mut jobs, NOW, Taker::Worker), next);
+                        model.retain(|(.., job)| Some(*job) != next);
+                    }
+                    Op::Remove(at) if !model.is_empty() => {
+                        let (.., job) = model.swap_remove(at % model.len());
+                        queue.remove(&mut jobs, job);
+                    }
+                    Op::Remove(_) => {}
+                    Op::Tell(aging, order, closed) => {
+                        policy.aging = Span32::new(Millis(aging * 1000));
+                        policy.order = order;
+                        policy.pause.output = closed;
+                        queue.set_policy(QueuePolicy::from(policy.clone()), &jobs);
+                    }
+                }
+                let expected = sorted(&model, &policy, &jobs);
+                prop_assert_eq!(queue.audit(&jobs), Ok(()));
+                prop_assert_eq!((queue.len(), queue.is_empty()), (model.len(), model.is_empty()));
+                prop_assert_eq!(queue.iter(&jobs).collect::<Vec<_>>(), expected.clone());
+                prop_assert!(queue.iter_rev(&jobs).eq(expected.into_iter().rev()));
+                let oldest = model.iter().map(|(.., job)| jobs[*job].order()).min();
+                prop_assert_eq!(queue.oldest(&jobs).map(|job| jobs[job].order()), oldest);
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn what_has_no_room_ends_the_least_urgent_first(
+            pushes in prop::collection::vec((-1..2i64, 0..50u64, 0..9usize), 1..40),
+            (max_length, max_bytes) in (0..9u32, prop_oneof![Just(0), 1..60u64]),
+            overflow in prop::sample::select(vec![Overflow::Reject, Overflow::DropOldest, Overflow::DropNewest]),
+        ) {
+            let (mut jobs, mut queue) = (JobTable::new(1), Queue::new(QueuePolicy::default(), NOW));
+            let policy = Policy { max_length, max_bytes: ByteSize(max_bytes), overflow, ..Policy::DEFAULT };
+            queue.set_policy(QueuePolicy::from(policy), &jobs);
+            let mut model: Vec<(i64, u64, JobId)> = Vec::new();
+            let is_more = |len: usize, bytes: usize| {
+                (max_length > 0 && len > max_length as usize) || (max_bytes > 0 && bytes as u64 > max_bytes)
+            };
+            for (number, (priority, at, len)) in pushes.into_iter().enumerate() {
+                let bytes: usize = queue.iter(&jobs).map(|job| jobs[job].body.len()).sum();
+                // One more byte would be too much.
+                let is_full = is_more(model.len() + 1, bytes + 1);
+                prop_assert_eq!(Capacity::of(&queue.policy).is_full(queue.len() as u64, queue.bytes()), is_full);
+                let job = Job { body: Body::copied(&vec![b'x'; len]), ..sample(number as u32, at) };
+                let job = add(&mut jobs, job, priority);
+                model.push((priority, at, jobs[job].id));
+                let has_excess = queue.push(&mut jobs, job, NOW);
+                let bytes = bytes + len;
+                prop_assert_eq!(has_excess, overflow != Overflow::Reject && is_more(model.len(), bytes));
+                while let Some((job, _)) = queue.excess(&jobs) {
+                    model.sort();
+                    let lowest = model[0].0;
+                    let end = match overflow {
+                        Overflow::DropNewest => model.iter().rposition(|(priority, ..)| *priority == lowest),
+                        _ => Some(0),
+                    };
+                    let (_, _, id) = model.remove(end.expect("there is one"));
+                    prop_assert_eq!(jobs[job].id, id);
+                    queue.remove(&mut jobs, job);
+                }
+                prop_assert_eq!(queue.audit(&jobs), Ok(()));
+                prop_assert_eq!(queue.len(), model.len());
+            }
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The permits that one node holds for a queue with `rate` or `in-flight`.
+
+use super::allocator::{Allocator, Ask, Budget, Given};
+use crate::engine::api::policy::Policy;
+use crate::engine::api::policy::values::Rate;
+use crate::types::{Millis, NodeId, UnixMillis};
+
+/// What a queue was told about limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Limits {
+    rate: Option<Rate>,
+    in_flight: Option<u32>,
+}
+
+impl Limits {
+    pub(crate) fn of(policy: &Policy) -> Limits {
+        Limits {
+            rate: Some(policy.rate).filter(|rate| rate.jobs > 0),
+            in_flight: Some(policy.in_flight).filter(|jobs| *jobs > 0),
+        }
+    }
+
+    /// What `here` of `all` nodes may use. Two sides of a cut never have more than the limits together.
+    pub(crate) fn share(self, here: u32, all: u32) -> Budget {
+        let (here, all) = (u64::from(here), u64::from(all.max(here)));
+        let nanos_apart = self.rate.map_or(0, |rate| {
+            (u64::from(rate.per) * 1_000_000_000).saturating_mul(all) / (u64::from(rate.jobs) * here)
+        });
+        let in_flight = self.in_flight.map_or(u32::MAX, |jobs| {
+            let jobs = u64::from(jobs);
+            // What remains when it is divided is for the majority.
+            let share = if 2 * here > all { jobs - jobs * (all - here) / all } else { jobs * here / all };
+            share as u32
+        });
+        Budget { nanos_apart, in_flight }
+    }
+}
+
+/// A limited queue at one node: its permits, and the books if the node is the queue's home.
+#[derive(Debug, Default)]
+pub(crate) struct Limiter {
+    permits: u32,
+    home: Option<NodeId>,
+    /// What the home was told last, and when.
+    said: Ask,
+    said_at: UnixMillis,
+    received: u64,
+    /// Until when workers do not wait for the coordinator, since it has left a request unanswered.
+    silent_until: UnixMillis,
+    pub(crate) allocator: Allocator,
+    /// The rate by which the books were kept.
+    rate: Option<Rate>,
+}
+
+impl Limiter {
+    /// These limits hold from now on. A new rate does not wait for the next permit of the old rate.
+    pub(crate) fn follow(&mut self, limits: Limits) {
+        if std::mem::replace(&mut self.rate, limits.rate) != limits.rate {
+            self.allocator.forget_pace();
+        }
+    }
+
+    /// Whether a worker may get a job.
+    pub(super) fn has_permit(&self) -> bool {
+        self.permits > 0
+    }
+
+    /// A worker gets a job.
+    pub(super) fn use_permit(&mut self) {
+        self.permits -= 1;
+    }
+
+    /// What the home must be told, if anything: workers could use so many jobs now, and have others.
+    pub(crate) fn next_ask(
+        &mut self,
+        home: NodeId,
+        usable: u32,
+        in_flight: u32,
+        now: UnixMillis,
+    ) -> Option<Ask> {
+        let is_new = self.home != Some(home);
+        self.permits = self.permits.min(usable);
+        let used = in_flight.saturating_add(self.permits);
+        if is_new {
+            let round = now.0.max(self.said.round.saturating_add(1));
+            (self.home, self.received, self.said) = (Some(home), 0, Ask { round, ..Ask::default() });
+        }
+        // Workers may have jobs for which there never was a permit, since the limit is new.
+        self.received = self.received.max(u64::from(used));
+        let (received, wanted) = (self.received, usable - self.permits);
+        let ask = Ask { round: self.said.round, received, used, wanted };
+        let in_all = |ask: Ask| {
+            (ask.received.saturating_add(u64::from(ask.wanted)), ask.received - u64::from(ask.used))
+        };
+        let is_unheard = wanted > 0 && now.since(self.said_at) >= ASK_AGAIN;
+        // A new home, or one that may have missed something, must hear it even if that is nothing.
+        if in_all(ask) == in_all(self.said) && !is_unheard && !is_new {
+            return None;
+        }
+        (self.said, self.said_at) = (ask, now);
+        Some(ask)
+    }
+
+    pub(crate) fn take(&mut self, given: Given) {
+        if given.round == self.said.round && given.total > self.received {
+            let news = u32::try_from(given.total - self.received).unwrap_or(u32::MAX);
+            self.permits = self.permits.saturating_add(news);
+            self.received = given.total;
+        }
+    }
+
+    /// Whether the queue can be removed: nothing is counted that would be forgotten with it.
+    pub(super) fn is_idle(&self) -> bool {
+        self.permits == 0 && self.said.used == 0 && self.allocator.used() == 0
+    }
+
+    /// Until when the queue must stay, or a slow rate would begin anew.
+    pub(crate) fn busy_until(&self) -> UnixMillis {
+        self.allocator.busy_until()
+    }
+
+    /// The home may have lost its books, or be another one.
+    pub(crate) fn doubt_home(&mut self) {
+        self.home = None;
+    }
+
+    /// Whether the coordinator can be expected to answer a request at once.
+    pub(crate) fn expects_answers(&self, now: UnixMillis) -> bool {
+        self.silent_until <= now
+    }
+
+    pub(crate) fn note_silence(&mut self, now: UnixMillis) {
+        self.silent_until = now + ASK_AGAIN;
+    }
+
+    /// The rate by which permits are given, if there is one.
+    pub(crate) fn rate(&self) -> Option<Rate> {
+        self.rate
+    }
+}
+
+/// After what time a node asks again for what it did not get.
+pub(crate) const ASK_AGAIN: Millis = Millis(1000);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sides_of_a_cut_have_no_more_than_the_limits_together() {
+        for all in 1..8 {
+            for jobs in 1..50 {
+                let limits = Limits { rate: Some(Rate { jobs, per: 1 }), in_flight: Some(jobs) };
+                assert_eq!(limits.share(all, all).in_flight, jobs);
+                for here in 1..all {
+                    let (one, other) = (limits.share(here, all), limits.share(all - here, all));
+                    assert!(one.in_flight + other.in_flight <= jobs, "{jobs} jobs, {here} of {all} nodes");
+                    assert!(2 * here <= all || one.in_flight > 0, "a majority can go on");
+                    let per_sec = |budget: Budget| 1e9 / budget.nanos_apart as f64;
+                    assert!(per_sec(one) + per_sec(other) <= f64::from(jobs) * 1.001);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Retained jobs: the bodies that queues with `keep-body yes` keep in the outcomes of finished jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Store;
+use crate::engine::runtime::handles::JobIndex;
+use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PRIORITY};
+use crate::types::{Ctime, EndReason, Extras, Filter, JobId};
+
+/// The longest body that is kept, and the longest name of its queue: with both and a result an outcome still fits into a record.
+const LONGEST_BODY: usize = 128 * 1024;
+
+const LONGEST_NAME: usize = 32 * 1024;
+
+/// What the keys of jobs begin with that were delivered again into their own queue. They are not kept once more.
+pub(crate) const AGAIN: &[u8] = b"again ";
+
+/// What is kept of a job, as it lies in its outcome: creation, and four texts with their lengths. Versions before 0.3 wrote and
+/// read only the first three.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeptJob<'a> {
+    pub(crate) created: Ctime,
+    pub(crate) queue: &'a [u8],
+    pub(crate) attributes: &'a [u8],
+    pub(crate) body: &'a [u8],
+    /// The extras that decide its turn in a queue: its group, its place there, and its priority.
+    pub(crate) ordering: &'a [u8],
+}
+
+impl<'a> KeptJob<'a> {
+    fn write(&self) -> Vec<u8> {
+        let mut bytes = self.created.0.to_le_bytes().to_vec();
+        for text in [self.queue, self.attributes, self.body, self.ordering] {
+            bytes.extend_from_slice(&(text.len() as u32).to_le_bytes());
+            bytes.extend_from_slice(text);
+        }
+        bytes
+    }
+
+    pub(crate) fn read(bytes: &'a [u8]) -> Option<KeptJob<'a>> {
+        let (created, mut rest) = bytes.split_first_chunk()?;
+        let mut text = || {
+            let (len, mut behind) = rest.split_first_chunk()?;
+            let text = behind.split_off(..u32::from_le_bytes(*len) as usize)?;
+            rest = behind;
+            Some(text)
+        };
+        let created = Ctime(u64::from_le_bytes(*created));
+        Some(KeptJob {
+            created,
+            queue: text()?,
+            attributes: text()?,
+            body: text()?,
+            ordering: text().unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn passes(&self, filter: Option<&Filter>) -> bool {
+        let Some(filter) = filter else { return true };
+        let mut extras = Extras::NONE;
+        extras.set(ATTRIBUTES, self.attributes);
+        filter.admits(&extras)
+    }
+}
+
+/// Which jobs are kept of which queue, in order of creation.
+#[derive(Debug, Default)]
+pub(crate) struct KeptIndex(BTreeMap<Box<[u8]>, BTreeSet<(Ctime, JobId)>>);
+
+impl KeptIndex {
+    pub(crate) fn insert(&mut self, outcome: &Extras<'_>, id: JobId) {
+        if let Some(kept) = outcome.get(KEPT).and_then(KeptJob::read) {
+            self.0.entry(kept.queue.into()).or_default().insert((kept.created, id));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, outcome: &Extras<'_>, id: JobId) {
+        if let Some(kept) = outcome.get(KEPT).and_then(KeptJob::read)
+            && let Some(places) = self.0.get_mut(kept.queue)
+        {
+            places.remove(&(kept.created, id));
+            if places.is_empty() {
+                self.0.remove(kept.queue);
+            }
+        }
+    }
+
+    pub(crate) fn range(&self, queue: &[u8], from: Ctime, to: Ctime) -> impl Iterator<Item = JobId> {
+        let first = (from, JobId::from_bytes([0; 24]));
+        let jobs = self.0.get(queue).into_iter().flat_map(move |jobs| jobs.range(first..));
+        jobs.take_while(move |(created, _)| *created <= to).map(|(_, id)| *id)
+    }
+}
+
+impl Store {
+    /// Adds to the outcome of a job what its queue wants to be kept of it.
+    pub(crate) fn note_kept(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
+        let job = &self.jobs[index];
+        let is_kept = matches!(why, EndReason::Acknowledged | EndReason::Expired | EndReason::Distributed);
+        let fits = |queue: &[u8]| job.body.len() <= LONGEST_BODY && queue.len() <= LONGEST_NAME;
+        let Some(queue) = self.queue_name_of(job).filter(|queue| is_kept && fits(queue)) else {
+            return;
+        };
+        let extras = self.jobs.extras(job);
+        let key = extras.get(KEY).and_then(|key| key.get(KEY_MARK_LEN..)).unwrap_or_default();
+        if !self.policy(job.queue).keep_body || key.starts_with(AGAIN) {
+            return;
+        }
+        let attributes = extras.get(ATTRIBUTES).unwrap_or_default();
+        let mut ordering = Extras::NONE;
+        for (tag, value) in extras.iter().filter(|(tag, _)| [GROUP, PLACE, PRIORITY].contains(tag)) {
+            ordering.set(tag, value);
+        }
+        let kept = KeptJob {
+            created: job.ctime,
+            queue,
+            attributes,
+            body: job.body.bytes(),
+            ordering: ordering.bytes(),
+        };
+        outcome.set(KEPT, &kept.write());
+    }
+}
