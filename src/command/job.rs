@@ -5,7 +5,7 @@ use std::num::{NonZeroU16, NonZeroU64};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
 use super::{CommandError, arguments};
-use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, Replication, Request, Unique};
+use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, PolicyField, Replication, Request, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
 use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis, parse_instant};
 
@@ -259,6 +259,27 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
         },
     ),
     OptionRow::value(
+        "MAXDELIVERIES",
+        "count",
+        ArgType::Integer,
+        "deliveries before the job is dead-lettered, 0 for no limit; overrides the queue's policy",
+        |options, value| {
+            let count = arguments::integer(&policy_value(PolicyField::MaxDeliveries, value)?)?;
+            options.extras.set(extras::MAX_DELIVERIES, &count.to_le_bytes());
+            Ok(())
+        },
+    ),
+    OptionRow::value(
+        "BACKOFF",
+        "range",
+        ArgType::Text,
+        "minimum and maximum delay between attempts, such as 1s..1m; overrides the queue's policy",
+        |options, value| {
+            options.extras.set(extras::BACKOFF, &policy_value(PolicyField::Backoff, value)?);
+            Ok(())
+        },
+    ),
+    OptionRow::value(
         "PRIORITY",
         "number",
         ArgType::Integer,
@@ -344,7 +365,16 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
 ];
 
 /// How many options ADDJOB has.
-const OPTIONS: usize = 17;
+const OPTIONS: usize = 19;
+
+/// Reads an option that overrides a field of the queue's policy, as QCONF SET reads that field.
+fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandError> {
+    field.parse(value).map_err(|error| CommandError::PolicyValue {
+        field: field.name(),
+        error,
+        value: value.to_vec(),
+    })
+}
 
 static ADDJOB_DOCS: [ArgDoc; OPTIONS] = options::first_docs(&ADDJOB_OPTIONS);
 static ADDJOBS_DOCS: [ArgDoc; OPTIONS + 1] = options::docs(&ADDJOB_OPTIONS);

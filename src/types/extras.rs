@@ -139,6 +139,20 @@ pub const ROWS: &[ExtraRow] = &[
         max_len: 8,
         audience: Audience::Observers,
     },
+    ExtraRow {
+        tag: MAX_DELIVERIES,
+        name: "max-deliveries",
+        kind: ExtraKind::Integer,
+        max_len: 8,
+        audience: Audience::Observers,
+    },
+    ExtraRow {
+        tag: BACKOFF,
+        name: "backoff",
+        kind: ExtraKind::Text,
+        max_len: 64,
+        audience: Audience::Observers,
+    },
 ];
 
 /// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
@@ -191,6 +205,10 @@ pub(crate) const STAYS: Tag = Tag(35);
 pub(crate) const COMMITTED: Tag = Tag(36);
 /// Of a prepared job with REPLACE: the ID of the job that its commit cancels.
 pub(crate) const REPLACES: Tag = Tag(37);
+/// The job's own `max-deliveries`, eight bytes.
+pub(crate) const MAX_DELIVERIES: Tag = Tag(38);
+/// The job's own `backoff`, as QCONF GET shows one.
+pub(crate) const BACKOFF: Tag = Tag(39);
 /// The longest name of a queue that a trace notes.
 pub const MAX_ENDED_IN: usize = 4096;
 /// Most bytes of a key.

@@ -16,6 +16,8 @@ use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::phase::Phase;
+use crate::types::extras::{BACKOFF, MAX_DELIVERIES};
+use crate::types::value::Value as _;
 use crate::types::{ArgList, ExpBackoff, Millis};
 
 /// How often a job is tried, and how long it waits in between.
@@ -90,9 +92,17 @@ pub(super) fn lease_ran_out(
     try_again_later(store, replicator, index, Cause::Timer, None, out);
 }
 
+/// The job's own rules, else those of its queue.
 pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
-    let policy = store.policy(store.jobs[index].queue);
-    RetryRules { max_deliveries: policy.max_deliveries, backoff: policy.backoff }
+    let job = &store.jobs[index];
+    let (extras, policy) = (store.jobs.extras(job), store.policy(job.queue));
+    RetryRules {
+        max_deliveries: extras
+            .number(MAX_DELIVERIES)
+            .and_then(|count| count.try_into().ok())
+            .unwrap_or(policy.max_deliveries),
+        backoff: extras.get(BACKOFF).and_then(|text| Backoff::parse(&[text]).ok()).unwrap_or(policy.backoff),
+    }
 }
 
 /// One more delivery has failed. `wish` is the delay that the worker asks for. False if the job cannot be delivered again.
