@@ -187,7 +187,7 @@ pub const MAX_TARGETS: usize = 16 * 1024;
 pub const PREPARED: Tag = Tag(21);
 /// Of a trace: what is kept of the job whose body its queue keeps. It is read apart, and no field of SHOW.
 pub const KEPT: Tag = Tag(22);
-/// In the trace of a job: its queue, which decides who may see the trace. Only nodes that know users note it.
+/// In the trace of a job: its queue, which decides who may see the trace.
 pub const ENDED_IN: Tag = Tag(60);
 /// How many leases of the job have run out, eight bytes. Like the tags up to `REPLACES`, it is no field of SHOW.
 pub(crate) const TIMEOUTS: Tag = Tag(30);

@@ -72,18 +72,6 @@ impl Engine {
             }
             Message::Holders { job, nodes } => ack::holders(&mut self.store, sender, job, &nodes, out),
             Message::Cancelled { jobs } => self.store.jobs_were_cancelled(&jobs),
-            Message::AskKept { .. }
-            | Message::Kept { .. }
-            | Message::AskFigures { .. }
-            | Message::Figures { .. }
-            | Message::AskPiece { .. }
-            | Message::Piece { .. }
-            | Message::Order { .. }
-            | Message::OrderDone { .. }
-            | Message::NeedMatches { .. }
-            | Message::Commit { .. }
-            | Message::PolicyDigests { .. }
-            | Message::Policies { .. } => self.feature_message(sender, message, out),
             Message::AskNames { .. }
             | Message::Names { .. }
             | Message::NeedJobs { .. }
@@ -93,6 +81,7 @@ impl Engine {
             | Message::HaveJobs { .. }
             | Message::Group { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
+            _ => self.feature_message(sender, message, out),
         }
     }
 
@@ -163,32 +152,6 @@ impl Engine {
                 gossip::policy_digests(&mut self.store, sender, &digests, out)
             }
             Message::Policies { rows } => gossip::policies_message(&mut self.store, &rows),
-            Message::AskFigures { question, queue, after, count } => {
-                global::ask_figures(&mut self.store, sender, question, queue.as_deref(), (after, count), out);
-            }
-            Message::Figures { question, whole, queues } => {
-                self.features.questions.figures_message(
-                    &mut self.store,
-                    sender,
-                    question,
-                    whole,
-                    queues,
-                    out,
-                );
-            }
-            Message::AskPiece { question, cursor, search } => {
-                dashboard::ask_piece_message(
-                    &mut self.store,
-                    sender,
-                    question,
-                    cursor,
-                    search.as_deref(),
-                    out,
-                );
-            }
-            Message::Piece { question, piece } => {
-                out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece.to_static()) });
-            }
             Message::Order { number, ends, search } => {
                 let order = if ends { Order::End } else { Order::Queue };
                 self.features.bulk.bulk_message(
@@ -210,7 +173,7 @@ impl Engine {
             Message::Commit { jobs } => {
                 prepared::commit_message(&mut self.store, &mut self.replicator, &jobs, out)
             }
-            _ => unreachable!("the other messages are for the lower layers"),
+            _ => self.query_message(sender, message, out),
         }
     }
 
@@ -267,6 +230,39 @@ impl Engine {
             }
             Message::Match { queue, word } => {
                 self.delivery.match_message(&mut self.store, sender, &queue, word, out)
+            }
+            _ => unreachable!("the caller has handled the others"),
+        }
+    }
+
+    /// Messages that collect statistics and job lists from all nodes.
+    fn query_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        match message {
+            Message::AskFigures { question, queue, after, count } => {
+                global::ask_figures(&mut self.store, sender, question, queue.as_deref(), (after, count), out);
+            }
+            Message::Figures { question, whole, queues } => {
+                self.features.questions.figures_message(
+                    &mut self.store,
+                    sender,
+                    question,
+                    whole,
+                    queues,
+                    out,
+                );
+            }
+            Message::AskPiece { question, cursor, search } => {
+                dashboard::ask_piece_message(
+                    &mut self.store,
+                    sender,
+                    question,
+                    cursor,
+                    search.as_deref(),
+                    out,
+                );
+            }
+            Message::Piece { question, piece } => {
+                out.reply(ClientId::NOBODY, Reply::Piece { question, piece: Box::new(piece.to_static()) });
             }
             _ => unreachable!("the caller has handled the others"),
         }

@@ -248,10 +248,9 @@ impl Store {
         }
     }
 
-    /// Notes the job's queue in its outcome, if there are users whose rights depend on it.
+    /// Notes the job's queue in its outcome: permissions and the dashboard's lists depend on it.
     pub(crate) fn note_queue(&self, index: JobIndex, outcome: &mut Extras<'static>) {
-        if self.knows_users()
-            && let Some(queue) = self.queue_name_of(&self.jobs[index])
+        if let Some(queue) = self.queue_name_of(&self.jobs[index])
             && queue.len() <= MAX_ENDED_IN
         {
             outcome.set(ENDED_IN, queue);

@@ -1,6 +1,6 @@
 //! Cluster-wide queue statistics and job searches.
 //!
-//! Every node reports one page at a time (`engine/pieces.rs`), and the pages are merged here. Queue statistics are cached
+//! Every node reports one page at a time (`engine/features/query/dashboard.rs`), and the pages are merged here. Queue statistics are cached
 //! briefly, so many open dashboards cost no more than one.
 
 use std::collections::{BTreeMap, BTreeSet};
