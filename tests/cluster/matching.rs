@@ -234,3 +234,30 @@ fn a_job_that_arrives_behind_its_nack_keeps_its_pause() {
     assert_eq!(net.await_answer(1, worker, Millis(50_000)), None);
     assert!(net.await_answer(1, worker, Millis(15_000)).is_some());
 }
+
+/// The coordinator still lists the workers of a node that has left or died, and must not call jobs for them.
+#[test]
+fn workers_of_a_node_that_is_gone_do_not_hold_up_other_workers() {
+    for dies in [false, true] {
+        for queue in ["a", "b", "c", "d", "e", "f"] {
+            let mut net = Net::cluster(3);
+            net.tell(0, &format!("GETJOB FROM {queue}"));
+            net.run(Millis(50));
+            if dies {
+                net.kill(0);
+            } else {
+                net.say(0, "CLUSTER LEAVING yes");
+            }
+            net.run(Millis(200));
+            for _ in 0..20 {
+                net.add_job(2, &format!("ADDJOB {queue} hello 1000 REPLICATE 1"));
+            }
+            net.run(Millis(50));
+            for n in 0..20 {
+                let worker = net.tell(1, &format!("GETJOB FROM {queue}"));
+                let answer = net.await_answer(1, worker, Millis(20));
+                assert!(answer.is_some(), "job {n} of queue {queue} is late, dies: {dies}");
+            }
+        }
+    }
+}

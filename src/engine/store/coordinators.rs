@@ -5,6 +5,7 @@
 use super::Store;
 use super::job::JobFlags;
 use crate::bus::Features;
+use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
@@ -39,6 +40,16 @@ impl Coordinators {
     /// All nodes that can take part, this one included.
     pub(crate) fn side(&self) -> NodeSet {
         self.able.0.union(NodeSet::only(NodeIndex::MYSELF))
+    }
+
+    /// Whether a node, which may be this one, is reachable and does not leave.
+    pub(crate) fn takes_part(&self, nodes: &Cluster, node: &NodeId) -> bool {
+        let (others, myself) = self.able;
+        if *node == nodes.me() {
+            myself
+        } else {
+            nodes.find_member(node).is_some_and(|node| others.contains(node))
+        }
     }
 
     /// Who could be reached lately, before the nodes that can be reached now.

@@ -221,7 +221,11 @@ impl Delivery {
     pub(crate) fn bring_together(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
         let now = store.rt.now;
         while let Some(queue) = store.queues.queue_mut(name)
-            && let Some(pair) = queue.traffic_mut(now).demand.directory.next_pair(now)
+            && let Some(pair) = queue
+                .traffic_mut(now)
+                .demand
+                .directory
+                .next_pair(now, |node| store.coordinators.takes_part(&store.nodes, node))
         {
             let call = Matching::Call { node: pair.seeker, jobs: pair.jobs, is_poll: false };
             if !self.say_about(store, pair.holder, name, call, out) {

@@ -70,14 +70,19 @@ impl Directory {
         set(&mut self.offering, node, before.saturating_add(1), now);
     }
 
-    /// The next two that fit together.
-    pub(crate) fn next_pair(&mut self, now: UnixMillis) -> Option<Pair> {
+    /// The next two that fit together. A node that has left or failed withdraws nothing, so `can_take` passes it over.
+    pub(crate) fn next_pair(&mut self, now: UnixMillis, can_take: impl Fn(&NodeId) -> bool) -> Option<Pair> {
         for list in [&mut self.seeking, &mut self.offering] {
             list.retain(|entry| entry.until > now);
         }
+        if self.offering.is_empty() {
+            return None;
+        }
         for at in 0..self.seeking.len() {
             let Entry { node: seeker, jobs: wanted, .. } = self.seeking[at];
-            if let Some((holder, jobs)) = self.take(seeker, wanted, now) {
+            if can_take(&seeker)
+                && let Some((holder, jobs)) = self.take(seeker, wanted, now)
+            {
                 self.withdraw(seeker, jobs, now);
                 return Some(Pair { holder, seeker, jobs });
             }
@@ -131,13 +136,13 @@ mod tests {
         directory.seek(node(1), 1, false, NOW);
         directory.seek(node(2), 2, false, NOW);
         directory.seek(node(1), 1, false, NOW);
-        assert_eq!(directory.next_pair(NOW), None);
+        assert_eq!(directory.next_pair(NOW, |_| true), None);
         directory.offer(node(3), 2, NOW);
         directory.offer(node(4), 9, NOW);
         let pair = |holder, seeker, jobs| Some(Pair { holder: node(holder), seeker: node(seeker), jobs });
-        assert_eq!(directory.next_pair(NOW), pair(3, 1, 2));
-        assert_eq!(directory.next_pair(NOW), pair(4, 2, 2));
-        assert_eq!(directory.next_pair(NOW), None);
+        assert_eq!(directory.next_pair(NOW, |_| true), pair(3, 1, 2));
+        assert_eq!(directory.next_pair(NOW, |_| true), pair(4, 2, 2));
+        assert_eq!(directory.next_pair(NOW, |_| true), None);
         assert_eq!(directory.take(node(5), 1, NOW), Some((node(4), 1)));
         directory.offer(node(4), 0, NOW);
         assert_eq!(directory.take(node(5), 1, NOW), None);
@@ -151,12 +156,12 @@ mod tests {
         let mut directory = Directory::default();
         directory.offer(node(1), 1, NOW);
         directory.seek(node(1), 1, false, NOW);
-        assert_eq!(directory.next_pair(NOW), None);
+        assert_eq!(directory.next_pair(NOW, |_| true), None);
         directory.seek(node(2), 5, true, NOW + LIFETIME);
-        assert_eq!(directory.next_pair(NOW + LIFETIME), None);
+        assert_eq!(directory.next_pair(NOW + LIFETIME, |_| true), None);
         directory.offer(node(1), 3, NOW + LIFETIME);
         directory.withdraw(node(2), 4, NOW + LIFETIME);
         let pair = Pair { holder: node(1), seeker: node(2), jobs: 1 };
-        assert_eq!(directory.next_pair(NOW + LIFETIME), Some(pair));
+        assert_eq!(directory.next_pair(NOW + LIFETIME, |_| true), Some(pair));
     }
 }
