@@ -78,7 +78,9 @@ fn main() -> ExitCode {
         return show_shrunk(seed, &options);
     }
     if options.rounds > 0 {
-        return rounds(&options);
+        let first_violation =
+            |seed| run(options.plan(seed), Talk::Silent, 0).violations.first().map(|found| found.kind);
+        return ExitCode::from(u8::from(!rounds(options.seeds.clone(), options.rounds, first_violation)));
     }
     range(&options)
 }
@@ -90,18 +92,17 @@ impl Options {
     }
 }
 
-/// How many seeds it takes to find what is wrong, again and again.
-fn rounds(options: &Options) -> ExitCode {
+/// How many seeds it takes to find what is wrong, again and again. False if nothing is found.
+fn rounds(seeds: Range<u64>, rounds: u64, first_violation: impl Fn(u64) -> Option<&'static str>) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let (mut found, mut since, mut kinds) = (Vec::new(), 0, std::collections::BTreeMap::new());
-    for seed in options.seeds.clone() {
+    for seed in seeds {
         since += 1;
-        let outcome = run(options.plan(seed), Talk::Silent, 0);
-        if let Some(violation) = outcome.violations.first() {
-            *kinds.entry(violation.kind).or_insert(0_u64) += 1;
+        if let Some(kind) = first_violation(seed) {
+            *kinds.entry(kind).or_insert(0_u64) += 1;
             found.push(std::mem::take(&mut since));
         }
-        if found.len() as u64 == options.rounds {
+        if found.len() as u64 == rounds {
             break;
         }
     }
@@ -111,7 +112,7 @@ fn rounds(options: &Options) -> ExitCode {
         "{}",
         serde_json::json!({ "found": found.len(), "median_seeds": median, "seeds": found, "as": kinds })
     );
-    if found.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    !found.is_empty()
 }
 
 fn parse(mut args: impl Iterator<Item = String>) -> Option<Options> {

@@ -24,6 +24,7 @@ usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and sum up
   --kind KIND        report only this kind of violation, and list its cases in a range
   --calls            print every request and reply
   --trace MILLIS     print every message between nodes from this time on
+  --rounds N         stop after N failing seeds, and print how many seeds each took (for planted-bugs)
   --threads N        instead of one per core";
 
 enum Task {
@@ -41,11 +42,21 @@ struct Options {
     calls: bool,
     trace: Option<u64>,
     threads: Option<usize>,
+    rounds: Option<u64>,
 }
 
 pub fn main(args: impl Iterator<Item = String>) -> ExitCode {
     let passed = parse(args).and_then(|(task, options)| match task {
-        Task::Range(seeds) => Ok(range(seeds, &options)),
+        Task::Range(seeds) => Ok(match options.rounds {
+            Some(rounds) => crate::rounds(seeds, rounds, |seed| {
+                options
+                    .run(&generate(seed, &options.selection), None)
+                    .violations
+                    .first()
+                    .map(|found| found.kind)
+            }),
+            None => range(seeds, &options),
+        }),
         Task::Replay(seed) => Ok(show(&generate(seed, &options.selection), &options)),
         Task::Shrink(seed) => Ok(show_shrunk(generate(seed, &options.selection), options)),
         Task::Script(path) => {
@@ -79,6 +90,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Task, Options), Stri
             "--without" => options.selection.without.extend(feature_list(&value()?)?),
             "--nodes" => options.selection.most_nodes = Some(number(&value()?)? as usize),
             "--kind" => options.kind = Some(value()?),
+            "--rounds" => options.rounds = Some(number(&value()?)?),
             "--calls" => options.calls = true,
             "--trace" => options.trace = Some(number(&value()?)?.saturating_mul(1000)),
             "--threads" => options.threads = Some(number(&value()?)?.max(1) as usize),

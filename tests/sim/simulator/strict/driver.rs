@@ -15,6 +15,8 @@ use super::{MS, SECOND, Violation};
 const TICK: u64 = 20 * MS;
 /// Two default leases and a hand-off: after so long with idle workers, a job that is left is stuck.
 const FINISH_WITHIN: u64 = 700 * SECOND;
+/// Longer than any request's timeout.
+const REPLY_WITHIN: u64 = 90 * SECOND;
 /// More jobs or events than this mean that the cluster makes work for itself without end.
 const MOST_JOBS: usize = 5000;
 const MOST_EVENTS: u64 = 3_000_000;
@@ -77,7 +79,10 @@ impl Driver {
     }
 
     pub fn run(&mut self) {
-        self.run_while(|driver| !driver.agenda.is_empty() || !driver.operator.is_idle());
+        self.run_while(|driver| driver.has_active_clients() || !driver.operator.is_idle());
+        if self.has_failed() {
+            return;
+        }
         let settled = self.operator.timeline.settled(self.cluster.now());
         self.run_while(|driver| driver.cluster.now() < settled);
         self.for_each_call(|call| {
@@ -90,11 +95,13 @@ impl Driver {
         self.lift_limits();
         self.finish_jobs();
         self.ask_about_results();
-        let limit = self.cluster.now() + 90 * SECOND;
-        self.run_while(|driver| {
-            !(driver.agenda.is_empty() && driver.waiting.is_empty()) && driver.cluster.now() < limit
-        });
+        self.run_while(Driver::has_active_clients);
         (0..self.cluster.world.nodes.len()).for_each(|node| self.cluster.world.audit(node));
+    }
+
+    fn has_active_clients(&self) -> bool {
+        let may_get_reply = |call: &usize| self.cluster.now() < self.cluster.calls[*call].sent + REPLY_WITHIN;
+        !self.agenda.is_empty() || self.waiting.keys().any(may_get_reply)
     }
 
     /// Whether the run was given up. Its history is then incomplete.

@@ -83,9 +83,8 @@ impl Operator {
     /// Whether the node is about to join, or has been told to and knows no member yet.
     pub fn is_joining(&self, cluster: &Cluster, node: usize) -> bool {
         let joins = |order: &Order| order.kind == Kind::Join && order.node == node;
-        let is_alone = || cluster.engine(node).is_some_and(|engine| engine.cluster_info().size == 1);
         self.waiting.iter().any(joins)
-            || (self.running.iter().any(|running| joins(&running.order)) && is_alone())
+            || (self.running.iter().any(|running| joins(&running.order)) && is_alone(cluster, node))
     }
 
     pub fn order(&mut self, cluster: &mut Cluster, order: Order) {
@@ -208,6 +207,10 @@ impl Operator {
             }
             Stage::Draining(_) => {}
             Stage::Joining => {
+                // MEET gives up if its node cannot be reached.
+                if now.is_multiple_of(5 * SECOND) && is_alone(cluster, node) {
+                    cluster.world.meet(self.members.trailing_zeros() as usize, node);
+                }
                 let others = u64::from(self.members.count_ones()) - 1;
                 let sees_all = |node| {
                     cluster.engine(node).is_some_and(|engine| engine.cluster_info().reachable_nodes == others)
@@ -267,6 +270,10 @@ impl Operator {
         }
         is_overdue
     }
+}
+
+fn is_alone(cluster: &Cluster, node: usize) -> bool {
+    cluster.engine(node).is_some_and(|engine| engine.cluster_info().size == 1)
 }
 
 /// Has the node's connections take so many percent of `maxmemory`.

@@ -1,12 +1,14 @@
 //! When a job may be delivered: after its due time and commit, within its TTL, outside leases and backoff, and not after its end.
 
+use disque::aof::SyncPolicy;
+
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
 use super::super::history::{Call, Reply, duration, ms};
 use super::super::scenario::Nodes;
 use super::families::Source;
 use super::origins::Origin;
-use super::{Delivery, Model, SKEW, Tracked, matches, passes};
+use super::{Delivery, Model, SKEW, Tracked, matches, names, passes};
 
 impl<'a> Model<'a> {
     pub(super) fn check_deliveries(&self) {
@@ -120,14 +122,7 @@ impl<'a> Model<'a> {
         if self.policies.values(queue, "pause", at, at).must_be(&["out", "all"]) {
             self.blame("delivered-while-paused", job, delivery, "while the queue was paused");
         }
-        let is_named = match call.option("PATTERN") {
-            // A queue that the server derives matches only a pattern that reaches into its suffix.
-            Some(pattern) => {
-                let base = queue.strip_suffix(".dead").or(queue.strip_suffix(".check"));
-                matches(pattern, queue) && base.is_none_or(|base| pattern.len() > base.len() + 2)
-            }
-            None => call.has(queue),
-        };
+        let is_named = call.option("PATTERN").map_or(call.has(queue), |pattern| names(pattern, queue));
         if !is_named {
             self.blame("delivered-from-wrong-queue", job, delivery, &format!("for {}", call.words.join(" ")));
         }
@@ -154,7 +149,14 @@ impl<'a> Model<'a> {
             // FASTACK is sent once, and promises nothing for a node that does not hear it.
             let may_be_unheard = call.name() == "FASTACK"
                 && !self.timeline.is_quiet(job.admitted(), call.finished + PROPAGATION);
-            if at > binds_from && !may_be_unheard && !self.timeline.may_forget(involved, call.sent, settled) {
+            // A power loss brings back a job whose end was not synced.
+            let synced = if self.history.aof == Some(SyncPolicy::No) { at } else { settled + 3 * SECOND };
+            let is_revived = self.history.aof.is_some() && self.lost_power(involved, call.sent, synced);
+            if at > binds_from
+                && !may_be_unheard
+                && !is_revived
+                && !self.timeline.may_forget(involved, call.sent, settled)
+            {
                 self.blame(
                     "delivered-after-end",
                     job,
@@ -177,6 +179,13 @@ impl<'a> Model<'a> {
                 );
             }
         }
+    }
+
+    /// Whether one of these nodes lost power without `appendfsync always`.
+    fn lost_power(&self, nodes: Nodes, from: u64, to: u64) -> bool {
+        self.timeline
+            .during(from, to)
+            .any(|fault| fault.kind == Kind::PowerLoss && fault.loses_data && fault.affects(nodes))
     }
 
     /// When the lease of a delivery ends, by the renewals up to `by`.
@@ -203,10 +212,7 @@ impl<'a> Model<'a> {
         let before = format!("n{} delivered it at {}", first.call.node, ms(first.at));
         if job.retry == 0 {
             // Without `appendfsync always`, a power loss takes the record of the first delivery.
-            let mut faults = self.timeline.during(first.at, second.at);
-            if !faults
-                .any(|fault| fault.kind == Kind::PowerLoss && fault.loses_data && fault.affects(involved))
-            {
+            if !self.lost_power(involved, first.at, second.at) {
                 self.blame("at-most-once-job-repeated", job, second, &format!("again; {before}"));
             }
             return;

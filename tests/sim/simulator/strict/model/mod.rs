@@ -184,6 +184,12 @@ fn matches(name: &str, queue: &str) -> bool {
     name.strip_suffix('*').map_or(name == queue, |prefix| queue.starts_with(prefix))
 }
 
+/// The same for fetching and binding. A queue that the server derives matches only a pattern that reaches into its suffix.
+fn names(name: &str, queue: &str) -> bool {
+    let base = queue.strip_suffix(".dead").or(queue.strip_suffix(".check"));
+    matches(name, queue) && base.is_none_or(|base| name.len() > base.len() + 2)
+}
+
 /// Whether attributes pass one of the generator's filters.
 fn passes(filter: Option<&str>, attributes: &[(String, String)]) -> bool {
     let words: Vec<&str> = filter.unwrap_or_default().split_whitespace().collect();

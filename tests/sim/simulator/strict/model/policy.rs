@@ -178,8 +178,10 @@ impl<'a> Policies<'a> {
     /// Every binding whose name stands for the topic applies.
     pub fn routes(&self, topic: &str, attributes: &[(String, String)], from: u64, to: u64) -> Routes<'a> {
         let mut routes = Routes { may_stay: true, ..Routes::default() };
-        for change in
-            self.changes.iter().filter(|change| change.call.name() == "QBIND" && matches(change.name, topic))
+        for change in self
+            .changes
+            .iter()
+            .filter(|change| change.call.name() == "QBIND" && super::names(change.name, topic))
         {
             let queue = change.call.word(2);
             let mut filters = self.own(change.name, &change.field, from, to);
