@@ -153,7 +153,8 @@ impl<'a> Model<'a> {
     }
 
     fn add_fan_out(&self, family: usize, entries: &mut Vec<Entry>, first: usize) {
-        for entry in entries[first..].to_vec() {
+        for index in first..entries.len() {
+            let entry = entries[index].clone();
             let routes =
                 self.policies.routes(&entry.queue, &self.families[family].attributes, entry.from, entry.to);
             entries.extend(routes.may.iter().map(|queue| Entry {
