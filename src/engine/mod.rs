@@ -337,8 +337,7 @@ impl Engine {
                     &mut self.searches,
                     &mut self.features.readings,
                     client,
-                    queue,
-                    *what,
+                    (queue, *what),
                     out,
                 );
             }

@@ -58,8 +58,7 @@ impl Engine {
                     sender,
                     key,
                     question,
-                    answer,
-                    job.as_deref(),
+                    (answer, job.as_deref()),
                     out,
                 );
             }

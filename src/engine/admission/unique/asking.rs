@@ -113,8 +113,7 @@ impl Searches {
         sender: NodeIndex,
         key: KeyMark,
         question: u64,
-        answer: KeyAnswer,
-        job: Option<&JobImage<'_>>,
+        (answer, job): (KeyAnswer, Option<&JobImage<'_>>),
         out: &mut Effects,
     ) {
         self.unheard.remove(sender);

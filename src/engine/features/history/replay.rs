@@ -168,8 +168,7 @@ impl Replays {
         searches: &mut Searches,
         readings: &mut Readings,
         client: ClientId,
-        queue: &[u8],
-        what: ReplayJobs<'_>,
+        (queue, what): (&[u8], ReplayJobs<'_>),
         out: &mut Effects,
     ) {
         let tasks = &mut self.tasks;
