@@ -154,7 +154,7 @@ impl GetOptions {
         GetOptions { attributes: true, ..self }
     }
 
-    /// Tell the token of each delivery, for [`Client::ack_fenced`]. Servers before 0.2.0 refuse it.
+    /// Tell the token of each delivery, for [`super::Client::ack_fenced`]. Servers before 0.2.0 refuse it.
     #[must_use]
     pub fn tokens(self) -> GetOptions {
         GetOptions { tokens: true, ..self }
