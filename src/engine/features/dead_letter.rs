@@ -87,6 +87,15 @@ pub(super) fn dead_letter_expired(
     is_wanted
 }
 
+/// Whether no other holder can know that this expiring job may need a dead letter: its first worker has it from this node.
+pub(super) fn is_wanted_only_here(store: &Store, index: JobIndex) -> bool {
+    let job = &store.jobs[index];
+    job.is_in_flight()
+        && !job.is_at_most_once()
+        && store.failures(index) == 0
+        && !store.policy(job.queue).dead_expired
+}
+
 fn can_die(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
     // A letter that came by way of an older node has lost its metadata, and is known by its queue.

@@ -94,7 +94,9 @@ pub(crate) fn expire(store: &mut Store, replicator: &mut Replicator, index: JobI
         };
         store.end(index, why);
     } else {
-        store.record_outcome(index, EndReason::Expired);
+        let is_dead = dead_letter::is_wanted_only_here(store, index)
+            && dead_letter::dead_letter_expired(store, replicator, index, out);
+        store.record_outcome(index, if is_dead { EndReason::Dead } else { EndReason::Expired });
         store.drop_record(index);
     }
 }
