@@ -7,6 +7,7 @@ use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::memory::MemoryLevel;
@@ -71,14 +72,14 @@ impl Replicator {
 pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
     let (level, is_letter) = (store.memory_level(), image.extras.get(DEAD_LETTER).is_some());
-    // A pause keeps new jobs out. It must not hold up repair, a drain or a dead letter.
-    let is_new = image.state == JobState::WaitReplication as u8 && !is_letter;
+    // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
+    let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
     let has_room = level < MemoryLevel::High || (level == MemoryLevel::High && is_letter);
     !store.disk_fails
         && has_room
         && !store.nodes.is_leaving()
         && image.expires_at > store.rt.now
-        && !(is_new && store.policy_by_name(name, &image.queue).pause.input)
+        && !(store.policy_by_name(name, &image.queue).pause.input && is_new())
 }
 
 fn keep_copy(store: &mut Store, image: JobImage<'_>, name: Option<QueueId>) -> JobIndex {
