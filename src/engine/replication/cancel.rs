@@ -9,8 +9,9 @@ use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::outcomes::successor_of;
 use crate::engine::store::phase::Phase;
-use crate::types::{ArgList, EndReason, JobId, NodeIndex, NodeSet};
+use crate::types::{ArgList, Derivation, EndReason, JobId, NodeIndex, NodeSet};
 
 impl Replicator {
     /// Removes the record of a job. The other holders do the same for themselves, but for those that know of no purge.
@@ -22,8 +23,10 @@ impl Replicator {
         }
         if job.is_in_flight() {
             store.cancelled.insert(id, store.rt.now);
+            tell_cancelled(store, &[id], out);
         }
         store.recently_removed.insert(id, store.rt.now);
+        let job = &store.jobs[index];
         let able = store.nodes.those_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
         if !able.contains_all(job.holders()) && !job.is_at_most_once() {
             store.acknowledge(index, EndReason::Purged);
@@ -46,12 +49,47 @@ impl Replicator {
     pub(crate) fn cancel(&mut self, store: &mut Store, ids: &[JobId], out: &mut Effects) -> i64 {
         store.hold_replies(Hold::Policy);
         store.jobs_were_cancelled(ids);
-        for node in store.nodes.those_with(Features::SKIPS).iter() {
-            // Whichever node the worker asks. First, so that the holders know why the jobs end.
-            let message = Message::Cancelled { jobs: ids.to_vec() };
-            store.nodes.send(node, Outgoing::Other(Box::new(message)), out);
-        }
+        // First, so that the holders know why the jobs end.
+        tell_cancelled(store, ids, out);
+        ids.iter().for_each(|id| self.abandon_successor(store, id, out));
         ids.iter().map(|id| i64::from(self.acknowledge_by_id(store, *id, EndReason::Cancelled, out))).sum()
+    }
+
+    /// CANCELLED: another node has cancelled these jobs. Their acknowledgements follow.
+    pub(crate) fn cancelled_message(&mut self, store: &mut Store, ids: &[JobId], out: &mut Effects) {
+        store.jobs_were_cancelled(ids);
+        for id in ids {
+            self.abandon_successor(store, id, out);
+            // The replica of an at-most-once job does not list its creator, which would send the job again.
+            if let Some(index) = store.jobs.find(id)
+                && store.jobs[index].phase == Phase::Replicating
+                && store.jobs[index].is_at_most_once()
+            {
+                self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
+            }
+        }
+    }
+
+    /// Ends a hand-off of a cancelled job whose successor still waits for its replicas.
+    fn abandon_successor(&mut self, store: &mut Store, id: &JobId, out: &mut Effects) {
+        // An at-most-once job has ended before its successor is made, so there is nothing left to cancel.
+        if store.jobs.find(id).is_none_or(|index| store.jobs[index].phase == Phase::Ended) {
+            return;
+        }
+        for why in [Derivation::DeadLetter, Derivation::Move] {
+            let next = store.jobs.find(&successor_of(id, why));
+            if let Some(next) = next.filter(|next| store.jobs[*next].phase == Phase::Replicating) {
+                self.abandon(store, next, out);
+            }
+        }
+    }
+}
+
+/// Tells all nodes that these jobs are cancelled, since their workers may ask any of them.
+fn tell_cancelled(store: &mut Store, ids: &[JobId], out: &mut Effects) {
+    for node in store.nodes.those_with(Features::SKIPS).iter() {
+        let message = Message::Cancelled { jobs: ids.to_vec() };
+        store.nodes.send(node, Outgoing::Other(Box::new(message)), out);
     }
 }
 

@@ -70,7 +70,7 @@ impl Engine {
                 arbitration::pause_message(&mut self.store, &queue, input, output)
             }
             Message::Holders { job, nodes } => ack::holders(&mut self.store, sender, job, &nodes, out),
-            Message::Cancelled { jobs } => self.store.jobs_were_cancelled(&jobs),
+            Message::Cancelled { jobs } => self.replicator.cancelled_message(&mut self.store, &jobs, out),
             Message::AskNames { .. }
             | Message::Names { .. }
             | Message::NeedJobs { .. }
