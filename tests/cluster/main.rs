@@ -11,6 +11,7 @@ mod acks;
 mod arbitration;
 mod away;
 mod batches;
+mod combined;
 mod copies;
 mod dead_letters;
 mod disks;
