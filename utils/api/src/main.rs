@@ -2,6 +2,8 @@
 //!
 //! Every released signature must still exist, with the same types and bounds. Types that programs can construct or
 //! match exhaustively, and traits that they implement, must keep their members. New types must be extensible.
+//!
+//! A program cannot name a type that is not exported, but it can use its members. Such a type is compared by those.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -39,8 +41,12 @@ fn read(path: &str) -> Result<Api, Box<dyn Error>> {
     let index = &json["index"];
     let builder = public_api::Builder::from_rustdoc_json(path).omit_blanket_impls(true);
     let mut api = Api::default();
-    for item in builder.include_function_parameter_names(false).build()?.items() {
-        let (line, inner) = (item.to_string(), &index[item.id().0.to_string()]["inner"]);
+    let public = builder.include_function_parameter_names(false).build()?;
+    let unexported = unexported_types(&json, &public.items().map(|item| item.id().0.to_string()).collect());
+    for item in public.items() {
+        let inner = &index[item.id().0.to_string()]["inner"];
+        let line =
+            unexported.iter().fold(item.to_string(), |line, (path, members)| line.replace(path, members));
         // Gaining an auto trait breaks nothing.
         if inner["impl"]["is_negative"] == true {
             continue;
@@ -54,6 +60,36 @@ fn read(path: &str) -> Result<Api, Box<dyn Error>> {
         api.promises.insert(line);
     }
     Ok(api)
+}
+
+/// The path of each struct and enum that is not exported, with a description of its public members. Longer paths come first.
+fn unexported_types(json: &Value, exported: &BTreeSet<String>) -> Vec<(String, String)> {
+    let item = |id: &Value| &json["index"][id.to_string()];
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let mut types = Vec::new();
+    for (id, summary) in json["paths"].as_object().into_iter().flatten() {
+        let inner = &json["index"][id]["inner"];
+        let Some(body) = inner.get("struct").or(inner.get("enum")).filter(|_| !exported.contains(id)) else {
+            continue;
+        };
+        let mut members = [list(&body["variants"]), list(&body["kind"]["plain"]["fields"])].concat();
+        let mut names = BTreeSet::new();
+        for block in list(&body["impls"]).iter().map(|id| &item(id)["inner"]["impl"]) {
+            match block["trait"]["path"].as_str() {
+                None => members.extend(list(&block["items"])),
+                Some(name) if block["blanket_impl"].is_null() && block["is_negative"] != true => {
+                    names.insert(format!("impl {name}"));
+                }
+                Some(_) => {}
+            }
+        }
+        names.extend(members.iter().filter_map(|id| item(id)["name"].as_str().map(String::from)));
+        let path: Vec<String> =
+            list(&summary["path"]).iter().filter_map(Value::as_str).map(String::from).collect();
+        types.push((path.join("::"), format!("{names:?}")));
+    }
+    types.sort_by_key(|(path, _)| std::cmp::Reverse(path.len()));
+    types
 }
 
 /// How many variants, fields or required trait items a program must name; `None` if some are private.
