@@ -140,7 +140,7 @@ fn an_interrupted_drain_says_what_it_waits_for_and_how_to_take_it_back() {
     let servers: [Server; 2] = start();
     created(&servers);
     add(&servers[0], "ADDJOB q b 0 REPLICATE 1");
-    assert_eq!(servers[1].connect().run("PAUSE q in"), Value::status("in"));
+    assert_eq!(servers[1].connect().run("CONFIG SET maxmemory 1"), Value::ok());
     let mut child = disque(&["--cluster", "drain", &address(&servers[0])])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -152,9 +152,7 @@ fn an_interrupted_drain_says_what_it_waits_for_and_how_to_take_it_back() {
     assert_eq!(next(), waits);
     assert_eq!(
         next(),
-        format!(
-            "{waits}. The others do not take them: look for short memory (disque --cluster info) and paused queues there"
-        )
+        format!("{waits}. The others do not take them: look for short memory there (disque --cluster info)")
     );
     let pid = child.id().to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().expect("there is a kill command").success());

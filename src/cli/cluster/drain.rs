@@ -134,8 +134,7 @@ fn obstacle(node: &Node, jobs: u64) -> String {
         _ if node.number("jobs_wait_repl") == jobs => {
             "Their producers wait for copies on other nodes".to_string()
         }
-        _ => "The others do not take them: look for short memory (disque --cluster info) and paused queues there"
-            .to_string(),
+        _ => "The others do not take them: look for short memory there (disque --cluster info)".to_string(),
     }
 }
 

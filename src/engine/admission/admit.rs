@@ -82,15 +82,15 @@ pub(crate) fn admit(
         check_options(&job, &terms)?;
         check_cluster(store, &job, &policy, &terms, kept_here)?;
     }
+    if policy.says_more && origin.obeys_limits() {
+        let usage = batch.unwrap_or(Usage { jobs: 1, bytes: job.body.len() as u64 });
+        store.check_tenants(&policy, usage, source)?;
+    }
     let has_limit = job.maxlen.is_some() || policy.rejects_when_full();
     if origin.obeys_limits() && (has_limit || policy.pause.input) {
         check_queue(store, replicator, &job, name, &policy, batch)?;
     }
     if policy.says_more {
-        if origin.obeys_limits() {
-            let usage = batch.unwrap_or(Usage { jobs: 1, bytes: job.body.len() as u64 });
-            store.check_tenants(&policy, usage, source)?;
-        }
         targets::add_targets(store, &mut job, &policy, origin, &mut terms)?;
         if source.is_none() {
             store.charge_tenants(&policy, batch.map_or(1, |batch| batch.jobs));
