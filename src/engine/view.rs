@@ -6,8 +6,9 @@ use crate::engine::Engine;
 use crate::engine::admission::unique::KeyTotals;
 use crate::engine::api::input::UserRules;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
+use crate::engine::api::request::Request;
 use crate::engine::features::query::dashboard;
-use crate::engine::features::schedules;
+use crate::engine::features::{qconf, schedules};
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::{MemoryLevel, MemoryUse};
@@ -185,6 +186,16 @@ impl Engine {
         self.store.connection_limits()
     }
 
+    /// Whether a user of some queues stays within its share of the policy map with this request. `is_own` tells its names.
+    pub(crate) fn is_within_policy_share(
+        &self,
+        request: &Request<'_>,
+        is_own: impl Fn(&[u8]) -> bool,
+    ) -> bool {
+        qconf::bytes_stored_by(request)
+            .is_none_or(|bytes| self.store.queues.policies.has_share_for(bytes, is_own))
+    }
+
     /// The queue of the schedule with this name.
     pub(crate) fn queue_of_schedule(&self, name: &[u8]) -> Option<Vec<u8>> {
         schedules::target_queue(&self.store, name)
@@ -197,7 +208,7 @@ mod tests {
     use crate::engine::Seed;
     use crate::engine::api::effect::Effects;
     use crate::engine::api::input::{ClientId, Input};
-    use crate::engine::api::request::{PauseState, Request};
+    use crate::engine::api::request::PauseState;
     use crate::engine::api::settings::EngineSettings;
     use crate::types::NodeId;
     use crate::types::UnixMillis;

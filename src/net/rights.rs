@@ -14,6 +14,8 @@ use crate::engine::{PolicyField, Request};
 use crate::types::extras::PREPARED;
 use crate::types::{Args, JobId, Span};
 
+const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
+
 /// What becomes of a command of a connection that may not do everything.
 pub(super) enum Standing {
     /// It may do everything after all.
@@ -85,6 +87,10 @@ impl Server {
         self.judge(&user, &request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
         if user.has_all_queues() {
             return Ok(request);
+        }
+        let is_own = |name: &[u8]| user.may(Need::Queue(name, Right::Both), |_| None).is_ok();
+        if !self.engine.is_within_policy_share(&request, is_own) {
+            return Err(SHARE_IS_FULL.into());
         }
         if let Request::Show { id, .. } = &mut request {
             // A trace that does not tell its queue may be anybody's.

@@ -74,3 +74,59 @@ fn every_node_knows_the_limit_and_counts_its_copies_until_the_job_is_done() {
         assert_eq!(member.server.connect().run("DEBUG AUDIT"), Value::ok());
     }
 }
+
+#[test]
+fn results_count_while_they_are_kept_and_after_a_restart() {
+    let dir = Scratch::new();
+    let start =
+        || launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));
+    let server = start();
+    let mut client = server.connect();
+    let result = "r".repeat(60_000);
+    let mut finish = |queue: &str, keep: &str| {
+        let id = text(&client.run(&format!("ADDJOB {queue} x 0 KEEP {keep}")));
+        !id.contains("FULL") && client.run(&format!("ACKJOB {id} RESULT {result}")) == Value::Int(1)
+    };
+    assert!((0..10).all(|_| finish("a.before", "1h")));
+    for tenant in ["a.*", "b.*"] {
+        assert_eq!(server.connect().run(&format!("QCONF SET {tenant} tenant-max-bytes 1mb")), Value::ok());
+    }
+    assert_eq!((0..100).take_while(|_| finish("a.after", "1h")).count(), 8);
+    wait_until("the other tenant is full", || !finish("b.brief", "1s"));
+    wait_until("its results have expired", || finish("b.brief", "1s"));
+    drop(server);
+    let server = start();
+    wait_until("the tenant is full", || text(&server.connect().run("ADDJOB a.x x 0")).contains("FULL"));
+}
+
+#[test]
+fn attributes_count_like_bodies() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    assert_eq!(client.run("QCONF SET a.* tenant-max-bytes 1000"), Value::ok());
+    let id = text(&client.run(&format!("ADDJOB a.x x 0 ATTR note {}", "n".repeat(1000))));
+    assert!(text(&client.run("ADDJOB a.x x 0")).contains("FULL"));
+    assert_eq!(client.run(&format!("ACKJOB {id}")), Value::Int(1));
+    assert!(!text(&client.run("ADDJOB a.x x 0")).contains("FULL"));
+}
+
+#[test]
+fn tenants_leave_room_in_the_policy_map_for_each_other_and_for_the_operator() {
+    let server = Server::start(&[]);
+    let mut operator = server.connect();
+    let long = "n".repeat(30_000);
+    for (user, command) in [
+        ("a", "QCONF SET NAME retry 5s"),
+        ("b", "QBIND NAME b.x"),
+        ("c", "PAUSE NAME in BCAST"),
+        ("d", "QPURGE NAME"),
+    ] {
+        assert_eq!(operator.run(&format!("ACL SETUSER {user} on >secret ~{user}.* +@all")), Value::ok());
+        let mut tenant = log_in(&server, user);
+        let mut replies =
+            (0..200).map(|n| text(&tenant.run(&command.replace("NAME", &format!("{user}.{n}.{long}")))));
+        let stored = replies.position(|reply| reply.contains("share"));
+        assert!(stored.is_some_and(|stored| stored > 0), "{command}: {stored:?}");
+    }
+    assert_eq!(text(&operator.run("PAUSE a.* all BCAST")), "all");
+}

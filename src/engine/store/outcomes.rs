@@ -5,6 +5,7 @@
 //! acknowledged with a result, and by those for whose end a client waits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use super::Store;
 use super::job::JobFlags;
@@ -40,6 +41,16 @@ impl Outcome {
     pub(crate) fn is_of_job(&self) -> bool {
         self.extras.get(ENDED).is_some()
     }
+
+    /// The queue of its job.
+    pub(super) fn queue(&self) -> Option<&[u8]> {
+        self.extras.get(ENDED_IN)
+    }
+
+    /// What it counts against the memory limit: an entry in each tree, with the room that trees leave free, and the list.
+    pub(super) fn bytes(&self) -> usize {
+        2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>()) + self.extras.bytes().len()
+    }
 }
 
 /// All outcomes that this node keeps.
@@ -48,6 +59,8 @@ pub(crate) struct Outcomes {
     rows: BTreeMap<Key, Outcome>,
     ends: BTreeSet<(UnixMillis, Key)>,
     bytes: usize,
+    /// The same by queue, so that a new tenant need not visit every row.
+    queue_bytes: BTreeMap<Box<[u8]>, u64>,
     keys: KeyIndex,
     /// Those that tell more than how the job ended.
     pub(crate) kept: KeptIndex,
@@ -61,34 +74,49 @@ fn key_of(id: &JobId) -> Key {
     (u64::from_be_bytes(*random), *id)
 }
 
-/// What a row counts against the memory limit: an entry in each tree, with the room that trees leave free, and the list.
-fn row_bytes(outcome: &Outcome) -> usize {
-    2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>()) + outcome.extras.bytes().len()
-}
-
 impl Outcomes {
     pub(crate) fn get(&self, id: &JobId) -> Option<&Outcome> {
         if self.rows.is_empty() { None } else { self.rows.get(&key_of(id)) }
     }
 
+    /// There is no row with this ID yet.
     fn insert(&mut self, id: JobId, outcome: Outcome) {
         let key = key_of(&id);
-        self.remove(&id);
-        self.bytes += row_bytes(&outcome);
+        if let Some(queue) = outcome.queue() {
+            match self.queue_bytes.get_mut(queue) {
+                Some(bytes) => *bytes += outcome.bytes() as u64,
+                None => _ = self.queue_bytes.insert(queue.into(), outcome.bytes() as u64),
+            }
+        }
+        self.bytes += outcome.bytes();
         self.ends.insert((outcome.until, key));
         self.keys.insert(&outcome.extras, id);
         self.kept.insert(&outcome.extras, id);
         self.rows.insert(key, outcome);
     }
 
-    fn remove(&mut self, id: &JobId) {
+    fn remove(&mut self, id: &JobId) -> Option<Outcome> {
         let key = key_of(id);
-        if let Some(outcome) = self.rows.remove(&key) {
-            self.bytes -= row_bytes(&outcome);
-            self.ends.remove(&(outcome.until, key));
-            self.keys.remove(&outcome.extras, *id);
-            self.kept.remove(&outcome.extras, *id);
+        let outcome = self.rows.remove(&key)?;
+        self.bytes -= outcome.bytes();
+        self.ends.remove(&(outcome.until, key));
+        self.keys.remove(&outcome.extras, *id);
+        self.kept.remove(&outcome.extras, *id);
+        if let Some(queue) = outcome.queue()
+            && let Some(bytes) = self.queue_bytes.get_mut(queue)
+        {
+            *bytes -= outcome.bytes() as u64;
+            if *bytes == 0 {
+                self.queue_bytes.remove(queue);
+            }
         }
+        Some(outcome)
+    }
+
+    /// The queues with outcomes whose names begin with `prefix`, and the bytes of those outcomes.
+    pub(super) fn bytes_by_queue<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (&'a [u8], u64)> {
+        let from = self.queue_bytes.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        from.map(|(queue, bytes)| (&**queue, *bytes)).take_while(move |(queue, _)| queue.starts_with(prefix))
     }
 
     /// Bytes that all outcomes count against the memory limit.
@@ -123,7 +151,7 @@ impl Outcomes {
 
     /// Recounts the rows.
     pub(crate) fn audit(&self) -> Result<(), String> {
-        let bytes: usize = self.rows.values().map(row_bytes).sum();
+        let bytes: usize = self.rows.values().map(Outcome::bytes).sum();
         let keys = self.rows.values().filter(|outcome| mark_of(&outcome.extras).is_some()).count();
         if keys != self.keys.len() {
             return Err(format!("{keys} outcomes have keys, {} keys are known", self.keys.len()));
@@ -292,7 +320,7 @@ impl Store {
     /// Keeps an outcome, here and in the append-only file, in place of the one with its ID.
     pub(crate) fn put_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
         self.log_outcome(id, until, &extras);
-        self.outcomes.insert(id, Outcome { until, extras });
+        self.insert_outcome(id, Outcome { until, extras });
         self.rt.work_by(until);
         if self.nodes.is_leaving() {
             self.emit(Event::OutcomeRecorded(id));
@@ -331,8 +359,20 @@ impl Store {
     /// Takes up an outcome from the append-only file.
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         if until > self.rt.now {
-            self.outcomes.insert(id, Outcome { until, extras: extras.to_static() });
+            self.insert_outcome(id, Outcome { until, extras: extras.to_static() });
             self.rt.work_by(until);
+        }
+    }
+
+    fn insert_outcome(&mut self, id: JobId, outcome: Outcome) {
+        self.remove_outcome(&id);
+        self.tenants_gain_outcome(&outcome);
+        self.outcomes.insert(id, outcome);
+    }
+
+    fn remove_outcome(&mut self, id: &JobId) {
+        if let Some(outcome) = self.outcomes.remove(id) {
+            self.tenants_lose_outcome(&outcome);
         }
     }
 
@@ -343,7 +383,7 @@ impl Store {
             match self.outcomes.ends.first() {
                 Some((until, (_, id))) if *until <= self.rt.now => {
                     let id = *id;
-                    self.outcomes.remove(&id);
+                    self.remove_outcome(&id);
                 }
                 _ => return,
             }

@@ -6,18 +6,22 @@
 //!
 //! A new tenant may have jobs. A pass counts them in pieces, and the books follow only the slots that the pass has left behind.
 //!
-//! Invariant: the usage of a tenant is that of its jobs that are not over and lie before its cursor.
+//! Invariant: the usage of a tenant is that of its jobs that are not over and lie before its cursor, and of all outcomes of its
+//! queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Store;
 use super::job::Job;
 use super::job_scan::JobScan;
+use super::job_table::JobTable;
+use super::outcomes::{Outcome, Outcomes};
 use super::phase::Phase;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::types::extras::ATTRIBUTES;
 
 /// Jobs, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +39,22 @@ impl Usage {
     pub(crate) fn remove(&mut self, job: &Job) {
         self.jobs -= 1;
         self.bytes -= job.body.bytes().len() as u64;
+    }
+
+    /// What one job costs its tenants: its body and its attributes.
+    fn of_job(jobs: &JobTable, job: &Job) -> Usage {
+        let attributes = jobs.extras(job).get(ATTRIBUTES).map_or(0, <[u8]>::len);
+        Usage { jobs: 1, bytes: (job.body.len() + attributes) as u64 }
+    }
+
+    fn gain(&mut self, more: Usage) {
+        self.jobs += more.jobs;
+        self.bytes += more.bytes;
+    }
+
+    fn lose(&mut self, less: Usage) {
+        self.jobs -= less.jobs;
+        self.bytes -= less.bytes;
     }
 }
 
@@ -122,6 +142,14 @@ fn stands_for(tenant: &[u8], queue: &[u8]) -> bool {
     tenant.strip_suffix(b"*").map_or(tenant == queue, begins_with)
 }
 
+fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Usage {
+    let queues = outcomes.bytes_by_queue(tenant.strip_suffix(b"*").unwrap_or(tenant));
+    Usage {
+        jobs: 0,
+        bytes: queues.filter(|(queue, _)| stands_for(tenant, queue)).map(|(_, bytes)| bytes).sum(),
+    }
+}
+
 impl Store {
     /// The tenants that limit connections, with their limits.
     pub(crate) fn connection_limits(&self) -> impl Iterator<Item = (&[u8], u32)> {
@@ -133,10 +161,11 @@ impl Store {
     pub(super) fn follow_tenant(&mut self, name: &[u8]) {
         let tenants = &mut self.tenants;
         if let Some(told) = self.queues.policies.tenant(name) {
-            let tenant = tenants
-                .by_name
-                .entry(name.into())
-                .or_insert_with(|| Tenant { scan: JobScan::START, ..Tenant::default() });
+            let tenant = tenants.by_name.entry(name.into()).or_insert_with(|| Tenant {
+                scan: JobScan::START,
+                usage: usage_of_outcomes(&self.outcomes, name),
+                ..Tenant::default()
+            });
             if std::mem::replace(&mut tenant.rate, told.tenant_rate) != told.tenant_rate {
                 tenant.busy_until = 0;
             }
@@ -160,7 +189,7 @@ impl Store {
         let slots = self.scan_slots.take();
         tenant.scan.visit(&self.jobs, slots, |_, job| {
             if self.counts_for(&name, job) {
-                tenant.usage.add(job);
+                tenant.usage.gain(Usage::of_job(&self.jobs, job));
             }
             true
         });
@@ -212,34 +241,57 @@ impl Store {
     #[cold]
     #[inline(never)]
     pub(super) fn tenants_gain(&mut self, index: JobIndex) {
-        self.keep_books(index, Usage::add);
+        self.keep_books(index, Usage::gain);
     }
 
     /// A job is about to be over, or to leave this node.
     #[cold]
     #[inline(never)]
     pub(super) fn tenants_lose(&mut self, index: JobIndex) {
-        self.keep_books(index, Usage::remove);
+        self.keep_books(index, Usage::lose);
     }
 
-    fn keep_books(&mut self, index: JobIndex, change: fn(&mut Usage, &Job)) {
+    fn keep_books(&mut self, index: JobIndex, change: fn(&mut Usage, Usage)) {
         let job = &self.jobs[index];
         if job.phase == Phase::Ended || job.queue == QueueId::NONE {
             return;
         }
+        let usage = Usage::of_job(&self.jobs, job);
         self.tenants.each(&self.queues.policy(job.queue), |tenant| {
             if tenant.scan.has_passed(index) {
-                change(&mut tenant.usage, job);
+                change(&mut tenant.usage, usage);
             }
         });
+    }
+
+    /// An outcome is about to be stored.
+    pub(super) fn tenants_gain_outcome(&mut self, outcome: &Outcome) {
+        self.keep_books_of_outcome(outcome, Usage::gain);
+    }
+
+    /// An outcome was removed.
+    pub(super) fn tenants_lose_outcome(&mut self, outcome: &Outcome) {
+        self.keep_books_of_outcome(outcome, Usage::lose);
+    }
+
+    fn keep_books_of_outcome(&mut self, outcome: &Outcome, change: fn(&mut Usage, Usage)) {
+        if self.tenants.exist()
+            && let Some(queue) = outcome.queue()
+        {
+            let (policy, usage) =
+                (self.queues.policies.told(queue), Usage { jobs: 0, bytes: outcome.bytes() as u64 });
+            self.tenants.each(&policy, |tenant| change(&mut tenant.usage, usage));
+        }
     }
 
     /// Recounts what tenants use.
     pub(super) fn audit_tenants(&self) -> Result<(), String> {
         for (name, tenant) in &self.tenants.by_name {
-            let mut usage = Usage::default();
+            let mut usage = usage_of_outcomes(&self.outcomes, name);
             let counted = self.jobs.iter().take_while(|(index, _)| tenant.scan.has_passed(*index));
-            counted.filter(|(_, job)| self.counts_for(name, job)).for_each(|(_, job)| usage.add(job));
+            counted
+                .filter(|(_, job)| self.counts_for(name, job))
+                .for_each(|(_, job)| usage.gain(Usage::of_job(&self.jobs, job)));
             if usage != tenant.usage {
                 return Err(format!(
                     "tenant {}: {:?} counted, {usage:?} exist",

@@ -7,9 +7,12 @@ use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::binding::BIND;
 use crate::engine::api::policy::purge::is_of_purge;
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::{PauseState, QConf};
+use crate::engine::api::request::topics::TopicRequest;
+use crate::engine::api::request::{PauseState, QConf, Request};
+use crate::engine::api::schedule::CronRequest;
 use crate::engine::store::Store;
-use crate::engine::store::policy::map::{Source, is_of_schedule};
+use crate::engine::store::policy::map::{Source, VALUE_BYTES, is_of_schedule};
+use crate::types::Filter;
 
 /// QCONF.
 pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) -> Reply {
@@ -91,6 +94,31 @@ pub(crate) fn pause(
     }
     store.storing_policies.at_once();
     Reply::Pause(state)
+}
+
+/// About how many bytes a request adds to the policy map; `None` if it adds no value.
+pub(crate) fn bytes_stored_by(request: &Request<'_>) -> Option<usize> {
+    let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
+    let text_len = |filter: Option<&Filter>| filter.map_or(0, |filter| filter.text().len());
+    match request {
+        Request::QConf(QConf::Set { queue, values }) => {
+            Some(values.iter().map(|(_, value)| row(queue, value.len())).sum())
+        }
+        Request::Pause { queue, change: Some(_), broadcast: true } => Some(row(queue, 0)),
+        Request::QPurge { queue, filter } => Some(row(queue, text_len(filter.as_deref()))),
+        Request::Topic(topic) => match topic {
+            TopicRequest::Bind { topic, queue, filter } => {
+                Some(row(topic, queue.len() + text_len(filter.as_ref())))
+            }
+            TopicRequest::Unbind { .. } | TopicRequest::List { .. } => None,
+        },
+        Request::Cron(cron) => match &**cron {
+            // Its state and its last run take a row each.
+            CronRequest::Set { name, schedule } => Some(row(name, schedule.bytes().len()) + 2 * row(name, 0)),
+            _ => None,
+        },
+        _ => None,
+    }
 }
 
 impl Source {

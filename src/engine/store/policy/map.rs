@@ -18,6 +18,8 @@ use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
 
 /// Most bytes that values may take; deleted ones count until they are dropped.
 const MAX_BYTES: usize = 4 << 20;
+/// The part of those bytes that only users of all queues can fill.
+const RESERVED_BYTES: usize = MAX_BYTES / 4;
 /// The fields of a schedule: what it says, its state, and the last time that had its job. No field of a queue begins like them.
 pub(crate) const SCHEDULE_FIELDS: [&[u8]; 3] = [b"cron", b"cron-state", b"cron-run"];
 /// What a value is counted beside its text.
@@ -248,6 +250,30 @@ impl PolicyMap {
     /// Whether there is room for so many bytes.
     pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
         self.bytes + bytes <= MAX_BYTES
+    }
+
+    /// Whether a user of some queues may store so many more bytes. `is_own` tells the names that the user can change.
+    ///
+    /// A user may fill as much as remains free for the others, so the share adapts to their number and needs no setting.
+    pub(crate) fn has_share_for(&self, more: usize, is_own: impl Fn(&[u8]) -> bool) -> bool {
+        let Some(free) = (MAX_BYTES - RESERVED_BYTES).checked_sub(self.bytes + more) else { return false };
+        if self.bytes + more <= free {
+            return true;
+        }
+        let mut own = 0;
+        for (entries, end) in [(&self.queues, &b""[..]), (&self.prefixes, b"*"), (&self.schedules, b"")] {
+            for (name, entry) in entries {
+                let name = [&**name, end].concat();
+                if is_own(&name) {
+                    own += entry
+                        .fields
+                        .iter()
+                        .map(|(field, value)| size_of_value(&name, field, value))
+                        .sum::<usize>();
+                }
+            }
+        }
+        own + more <= free
     }
 
     /// The names of all schedules, those too that were removed lately.
