@@ -114,15 +114,13 @@ impl Engine {
     /// Removes all other nodes and all jobs.
     fn reset(&mut self, hard: bool, out: &mut Effects) {
         self.flush(out);
-        let me = hard.then(|| self.new_node_id());
+        let me = hard.then(|| {
+            let mut bytes = [0; 20];
+            self.store.rt.ids.fill_bytes(&mut bytes);
+            NodeId::from_bytes(bytes)
+        });
         self.in_cluster(out, |nodes, turn| nodes.reset(me, turn));
         self.replicator.reset_repair(&mut self.store);
-    }
-
-    fn new_node_id(&mut self) -> NodeId {
-        let mut bytes = [0; 20];
-        self.store.rt.ids.fill_bytes(&mut bytes);
-        NodeId::from_bytes(bytes)
     }
 
     /// What the driver writes into the header of every frame that it sends.
