@@ -53,11 +53,9 @@ pub(crate) fn give_back(
     out: &mut Effects,
 ) -> bool {
     let is_possible = match store.jobs[index].phase {
-        Phase::Leased | Phase::Standby | Phase::Delayed => true,
+        Phase::Leased | Phase::Standby | Phase::Delayed | Phase::Suspended => true,
         // Whoever knows that a job cannot be done may say so late.
-        Phase::Queued | Phase::BackingOff | Phase::Suspended | Phase::HandingOff | Phase::Reserved => {
-            failure.dead
-        }
+        Phase::Queued | Phase::BackingOff | Phase::HandingOff | Phase::Reserved => failure.dead,
         Phase::Replicating | Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => false,
     };
     if !is_possible {
