@@ -117,7 +117,7 @@ class Threads(ServerTest):
         worker.on("q")(self.hang)
         self.start(worker)
         id = self.disque.add("q", "x", retry=7)
-        self.assertTrue(any(f'"{id}" "FOR" "7"' in line for line in monitor))
+        self.assertTrue(any(f'"WORKING" "{id}"' in line and '"FOR" "7"' in line for line in monitor))
 
     def raw_monitor(self):
         connection = self.enter(socket.create_connection(("127.0.0.1", self.node.port), PATIENCE))
