@@ -36,9 +36,10 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
   test('after TOOLATE, renewals name the length of the lease', async (t) => {
     const { server, disque } = await single(t);
     await disque.command('QCONF', 'SET', 'old', 'working-limit', '1ms');
-    const [id, tooOld] = [await disque.add('q', 'x', { retry: 600_000 }), await disque.add('old', 'x')];
+    await disque.add('q', 'x', { retry: 600_000 });
+    const tooOld = await disque.add('old', 'x');
     // The proxy redirects plain WORKING to a job for which the server refuses it.
-    const plain = (job) => `*2\r\n$7\r\nWORKING\r\n$40\r\n${job}`;
+    const plain = /\*4\r\n\$7\r\nWORKING\r\n\$40\r\n\S+\r\n\$5\r\nTOKEN\r\n\$\d+\r\n\d+/;
     let sent = '';
     const proxy = createServer((socket) => {
       const upstream = connect(server.port, '127.0.0.1').on('error', () => {});
@@ -46,7 +47,7 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
       socket.on('close', () => upstream.destroy());
       socket.on('data', (bytes) => {
         sent += bytes;
-        upstream.write(String(bytes).replace(plain(id), plain(tooOld)));
+        upstream.write(String(bytes).replace(plain, () => `*2\r\n$7\r\nWORKING\r\n$40\r\n${tooOld}`));
       });
     });
     await once(proxy.listen(0, '127.0.0.1'), 'listening');
@@ -64,15 +65,19 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     await disque.command('QCONF', 'SET', 'q', 'working-limit', '1ms');
     const id = await disque.add('q', 'x', { retry: 1000 });
     const reasons = [];
+    let [running, mostAtOnce] = [0, 0];
     const { stop } = work(t, address, {
       q: async (job) => {
+        mostAtOnce = Math.max(mostAtOnce, ++running);
         reasons.push(await aborted(job));
         await eventually(async () => (await disque.show(id))['additional-deliveries'] >= 2, 'it was delivered twice more');
+        running--;
       },
     });
     await allDone(disque);
     await stop();
-    assert.deepEqual(reasons, ['lease-lost']);
+    // If the acknowledgement crosses a redelivery, its token is stale and the job runs once more.
+    assert.deepEqual([reasons[0], mostAtOnce], ['lease-lost', 1]);
   });
 
   for (const [name, options] of Object.entries({ plain: {}, grouped: { group: 'g' }, 'at-most-once': { retry: 0, replicate: 1 } })) {
