@@ -177,7 +177,9 @@ impl Replicator {
                 }
             }
             // It is never delivered again, and many workers do not acknowledge such jobs.
-            Phase::Leased if job.is_at_most_once() => ack::delete_everywhere(store, index, out),
+            Phase::Leased if job.is_at_most_once() && !takers(store).is_empty() => {
+                ack::delete_everywhere(store, index, out)
+            }
             Phase::Leased if has_copies_elsewhere(store, index) => {}
             // The job could not leave before the file says so, and this node must not seem empty meanwhile.
             _ if store.disk_fails && job.is_at_most_once() => {}
