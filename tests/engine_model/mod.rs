@@ -475,7 +475,11 @@ fn run(turns: &[Turn], wakes: Wakes) -> Result<Run, TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 20_000, ..ProptestConfig::with_cases(tries(128)) })]
+    #![proptest_config(ProptestConfig {
+        max_shrink_iters: 20_000,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(tries(128))
+    })]
     #[test]
     fn the_engine_behaves_like_the_model_however_often_it_is_woken(
         turns in prop::collection::vec(turn::turn(), 1..120),

@@ -63,6 +63,8 @@ pub struct Job {
     in_flight: bool,
     /// A worker gave it back more than once, and it must wait.
     held: bool,
+    /// DEQUEUE took it out of its queue, and nothing has happened to it since.
+    is_dequeued: bool,
     /// It fell due while its queue was paused for input. Counts only while it is held.
     is_suspended: bool,
     queued_before: bool,
@@ -157,7 +159,9 @@ impl Model {
             let job = &mut self.jobs[at];
             match job.requeue {
                 Some(due) if due <= now && job.state == JobState::Active => {
-                    if paused && job.retry > 0 {
+                    if paused && job.retry > 0 && job.is_dequeued {
+                        job.requeue = Some(now + job.retry);
+                    } else if paused && job.retry > 0 {
                         // It counts as queued again now, and waits for the end of the pause.
                         if !(job.held && job.is_suspended) {
                             job.additional += u16::from(job.queued_before && !job.held);
@@ -347,6 +351,7 @@ impl Model {
             delivered: false,
             in_flight: false,
             held: false,
+            is_dequeued: false,
             is_suspended: false,
             queued_before: false,
             nacks: 0,
@@ -370,7 +375,7 @@ impl Model {
         job.nacks += u16::from(nack);
         job.additional += u16::from(!nack && job.queued_before);
         job.queued_before = true;
-        job.held = false;
+        (job.held, job.is_dequeued, job.is_suspended) = (false, false, false);
         let queue = job.queue.clone();
         let queue = self.open(&queue);
         queue.jobs_in += 1;
@@ -389,6 +394,7 @@ impl Model {
         }
         job.requeue = Some(now + (1000 << (job.nacks - 1).min(32)).min(job.retry));
         (job.in_flight, job.held, job.queued_before) = (false, true, true);
+        job.is_dequeued = false;
         job.nacks += 1;
         true
     }
@@ -448,6 +454,7 @@ impl Model {
             ListCommand::Nack => self.give_back(at),
             ListCommand::Dequeue => {
                 let was = std::mem::replace(&mut self.jobs[at].state, JobState::Active);
+                self.jobs[at].is_dequeued |= was == JobState::Queued;
                 was == JobState::Queued
             }
         }
@@ -463,7 +470,7 @@ impl Model {
         }
         job.state = JobState::Active;
         if job.retry > 0 {
-            job.held = false;
+            (job.held, job.is_dequeued, job.is_suspended) = (false, false, false);
             job.in_flight = true;
             job.requeue = job.requeue.max(Some(now + job.retry));
         }
@@ -472,7 +479,9 @@ impl Model {
 
     fn shown(&self, at: usize) -> Answer {
         let job = &self.jobs[at];
-        let requeue = job.requeue.map(|at| at - self.now);
+        // A job that waits for the end of a pause is overdue.
+        let requeue =
+            job.requeue.map(|at| if job.is_suspended { at.saturating_sub(self.now) } else { at - self.now });
         let life = job.expires - self.now;
         let awake = requeue.unwrap_or(life).min(life);
         let row = self.row(at);
