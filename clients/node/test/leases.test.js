@@ -22,6 +22,16 @@ async function moreRenewals(disque, count) {
   await eventually(async () => (await renewals(disque)) >= before + count, 'leases are renewed');
 }
 
+/** Resolves after a holder has extended the job's lease `count` times. Renewals may reach it through another node. */
+async function extended(holder, id, count) {
+  let left = Infinity;
+  await eventually(async () => {
+    const before = left;
+    left = (await holder.show(id))['next-requeue-within'];
+    return left > before && --count === 0;
+  }, 'the lease is extended');
+}
+
 describe('leases', { concurrency: true, timeout: 60_000 }, () => {
   test('a job that starts after half of its TTL runs once', async (t) => {
     const { address, disque } = await single(t);
@@ -126,7 +136,7 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     const { stop } = work(t, nodes[0].address, { q: (job) => (started.resolve(job), finish) }, OFTEN);
     const job = await started;
     await nodes[0].kill();
-    await moreRenewals(replica, 3);
+    await extended(replica, id, 3);
     assert.equal(job.signal.aborted, false);
     finish.resolve();
     await stop();
