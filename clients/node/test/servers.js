@@ -1,6 +1,7 @@
 // Real servers for the tests, from the program that DISQUE_SERVER names.
 
 import { spawn } from 'node:child_process';
+import { createSocket } from 'node:dgram';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -25,11 +26,19 @@ function answers(port) {
   });
 }
 
+/** Holds the UDP port of the same number until the process ends, so that no concurrent test picks the TCP port. */
+function reserve(port) {
+  return new Promise((resolve) => {
+    const socket = createSocket('udp4').unref();
+    socket.once('error', () => socket.close(() => resolve(false))).bind(port, '127.0.0.1', () => resolve(true));
+  });
+}
+
 /** Below the ports that the system gives to outgoing connections, and so is the one for nodes, 10000 above. */
 async function freePort() {
   for (;;) {
-    const port = 10_000 + Math.floor(Math.random() * 12_000);
-    if ((await isFree(port)) && (await isFree(port + 10_000))) return port;
+    const port = 10_000 + Math.floor(Math.random() * 10_000);
+    if ((await reserve(port)) && (await isFree(port)) && (await isFree(port + 10_000))) return port;
   }
 }
 

@@ -12,13 +12,27 @@ import time
 
 PATIENCE = 20.0
 
+_reservations: list[socket.socket] = []
+
 
 def free_port() -> int:
     """Below the ports that the system gives to outgoing connections, and so is the one for nodes, 10000 above."""
     while True:
-        port = random.randrange(10_000, 22_000)
-        if all(_is_free(number) for number in (port, port + 10_000)):
+        port = random.randrange(10_000, 20_000)
+        if _reserve(port) and all(_is_free(number) for number in (port, port + 10_000)):
             return port
+
+
+def _reserve(port: int) -> bool:
+    """Holds the UDP port of the same number until the process ends, so that no concurrent test picks the TCP port."""
+    reservation = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        reservation.bind(("127.0.0.1", port))
+    except OSError:
+        reservation.close()
+        return False
+    _reservations.append(reservation)
+    return True
 
 
 def _is_free(port: int) -> bool:
