@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::logging::LogFile;
+use super::loop_cpu::LoopCpu;
 use crate::admin::{CommandStats, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
 use crate::command::{COMMANDS, CommandSpec, Flags};
 use crate::config::{Configuration, SettingSet};
@@ -15,6 +16,7 @@ pub(crate) struct Operator {
     pub(crate) slowlog: Slowlog,
     pub(crate) latency: Latency,
     pub(crate) turns: Histogram,
+    pub(super) loop_cpu: LoopCpu,
     pub(crate) log: LogFile,
     pub(crate) run_id: String,
     pub(crate) started: UnixMillis,
@@ -60,6 +62,7 @@ impl Operator {
             slowlog: Slowlog::new(slowlog_threshold(config), config.slowlog_max_len as usize),
             latency: Latency::new(config.latency_monitor_threshold.0),
             turns: Histogram::new(),
+            loop_cpu: LoopCpu::default(),
             log,
             run_id,
             started: now,
@@ -133,6 +136,7 @@ impl Operator {
     /// A turn of the loop ended.
     pub(crate) fn turn_ended(&mut self, took: Duration) {
         self.turns.record(took.as_micros() as u64);
+        self.loop_cpu.iteration_ended();
     }
 
     /// So many bytes were in use at some moment.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::command::integer;
 use crate::engine::Request;
 use crate::net::server::{Ending, Server};
+use crate::resp::Value;
 use crate::types::{Args, Millis};
 
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
@@ -24,6 +25,10 @@ impl Server {
             (b"loop-histogram", 2) => {
                 let rows = self.operator.turns.render();
                 self.reply(slot, rows);
+            }
+            (b"loop-cpu", 2) => {
+                let micros = self.operator.loop_cpu.take_longest().as_micros();
+                self.reply(slot, Value::Int(micros as i64));
             }
             (b"restart", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::Restart),
             (b"crash-and-recover", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::CrashAndRestart),
