@@ -12,7 +12,7 @@
 use std::borrow::Cow;
 
 use super::Message;
-use crate::types::extras::{ENDED, ENDED_IN};
+use crate::types::extras::{ENDED, ENDED_IN, PART_OF};
 use crate::types::{EndReason, Extras, JobId, Millis};
 
 /// What one node tells another about a job.
@@ -34,6 +34,18 @@ pub(crate) enum Extension<'a> {
     Forward { request: u64, command: Extras<'a> },
     /// The result of a forwarded command; empty from a node that did not run it.
     Forwarded { request: u64, result: Extras<'a> },
+    /// A node that has just joined or restarted asks for a reply. The job's ID is zero.
+    Probe { follows_policies: bool },
+    /// The reply, with the number of other nodes that the sender reaches.
+    ProbeReply { follows_policies: bool, reached: u32 },
+    /// The sender has given up an at-most-once job: the receiver is to queue its replica after this delay.
+    Release { delay: Millis },
+    /// The sender has got a release.
+    Released,
+    /// The job and these others were added as a batch, which was refused.
+    Withdrawn(Vec<JobId>),
+    /// The sender has sent all jobs of this queue that NEEDMATCHES asked for. The job's ID is zero.
+    Shipped(Cow<'a, [u8]>),
     /// The coordinator of this queue has no more permits at the moment. The job's ID is zero.
     PermitsExhausted(Cow<'a, [u8]>),
 }
@@ -57,6 +69,21 @@ impl<'a> Extension<'a> {
             Extension::OutcomeStored { is_new } => (5, u64::from(*is_new), &Extras::NONE),
             Extension::Forward { request, command } => (6, *request, command),
             Extension::Forwarded { request, result } => (7, *request, result),
+            Extension::Probe { follows_policies } => (20, u64::from(*follows_policies), &Extras::NONE),
+            Extension::ProbeReply { follows_policies, reached } => {
+                (21, u64::from(*reached) << 1 | u64::from(*follows_policies), &Extras::NONE)
+            }
+            Extension::Release { delay } => (22, delay.0, &Extras::NONE),
+            Extension::Released => (23, 0, &Extras::NONE),
+            Extension::Withdrawn(others) => {
+                made =
+                    Extras::NONE.with(PART_OF, &others.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>());
+                (24, 0, &made)
+            }
+            Extension::Shipped(queue) => {
+                made = Extras::NONE.with(ENDED_IN, queue);
+                (25, 0, &made)
+            }
             Extension::PermitsExhausted(queue) => {
                 made = Extras::NONE.with(ENDED_IN, queue);
                 (8, 0, &made)
@@ -64,7 +91,13 @@ impl<'a> Extension<'a> {
         };
         let row = [&[kind][..], &number.to_le_bytes(), extras.bytes()].concat();
         // `whole` marks a confirmation, which must wait for the sender's disk.
-        let whole = matches!(self, Extension::OutcomeStored { .. } | Extension::Forwarded { .. });
+        let whole = matches!(
+            self,
+            Extension::OutcomeStored { .. }
+                | Extension::Forwarded { .. }
+                | Extension::Release { .. }
+                | Extension::Released
+        );
         Message::Kept { question: 0, whole, jobs: vec![(job, row)] }
     }
 
@@ -86,6 +119,14 @@ impl<'a> Extension<'a> {
             7 => Extension::Forwarded { request: number, result: extras },
             8 => Extension::PermitsExhausted(extras.get(ENDED_IN)?.to_vec().into()),
             9 => Extension::InTransit,
+            20 => Extension::Probe { follows_policies: number != 0 },
+            21 => Extension::ProbeReply { follows_policies: number & 1 != 0, reached: (number >> 1) as u32 },
+            22 => Extension::Release { delay: span },
+            23 => Extension::Released,
+            25 => Extension::Shipped(extras.get(ENDED_IN)?.to_vec().into()),
+            24 => Extension::Withdrawn(
+                extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect(),
+            ),
             _ => return None,
         })
     }
@@ -101,6 +142,12 @@ mod tests {
         for extension in [
             Extension::Failures(extras.clone()),
             Extension::Lease(Millis(3_600_000)),
+            Extension::Probe { follows_policies: true },
+            Extension::ProbeReply { follows_policies: true, reached: 63 },
+            Extension::Release { delay: Millis(7) },
+            Extension::Released,
+            Extension::Shipped(b"q".into()),
+            Extension::Withdrawn(vec![JobId::from_bytes([2; 24]), JobId::from_bytes([3; 24])]),
             Extension::InTransit,
             Extension::Ended(EndReason::Unanswered),
             Extension::Outcome { left: Millis(5), extras: extras.clone() },

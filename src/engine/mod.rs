@@ -99,6 +99,7 @@ impl Engine {
             features: FeatureSet::default(),
         };
         engine.deliver_events(&mut Effects::new());
+        engine.features.joining.node_started(&mut engine.store);
         engine.plan_work();
         engine
     }
@@ -112,7 +113,9 @@ impl Engine {
                 self.delivery.get_job(&mut self.store, client, &request, out);
             }
 
-            Input::Request { client, request: Request::AddJob(request) } => {
+            Input::Request { client, request: Request::AddJob(request) }
+                if !self.features.joining.is_waiting() =>
+            {
                 add::add_job(&mut self.store, &mut self.replicator, client, request, out);
             }
             Input::Request { client, ref request } if self.lacks_memory_for(client, request, out) => {}
@@ -149,10 +152,12 @@ impl Engine {
         [self.store.wheel.next_deadline(), work, self.store.next_idle_check()].into_iter().flatten().min()
     }
 
-    /// How many jobs this node knows, in any state. A leaving node also counts the outcomes of finished jobs that it has yet
+    /// How many jobs this node knows, in any state. A leaving node also counts the outcomes and released jobs that it has yet
     /// to hand over, so it can be stopped at zero.
     pub fn job_count(&self) -> usize {
-        self.store.jobs.len() + self.replicator.outcomes_to_hand_over(&self.store)
+        self.store.jobs.len()
+            + self.replicator.outcomes_to_hand_over(&self.store)
+            + self.replicator.open_releases(&self.store)
     }
 
     /// How many of them are in each state, in the order of [`JobState::ALL`].
@@ -197,6 +202,8 @@ impl Engine {
     /// All records were taken in: queues what is to be queued, and sets the timers. Returns how many jobs were queued.
     pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
         let queued = self.store.requeue_restored(now, requeueing);
+        // Loading takes time.
+        self.features.joining.node_started(&mut self.store);
         // Nobody is connected yet, so there are no effects.
         self.deliver_events(&mut Effects::new());
         queued
@@ -220,7 +227,10 @@ impl Engine {
             Input::Control(Control::Users(change)) => self.store.change_users(*change, out),
             Input::Control(Control::BusClosed(is_closed)) => self.store.users.are_shared = is_closed,
             Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.store, out),
-            Input::Control(Control::DiskFailing(fails)) => self.store.disk_fails = fails,
+            Input::Control(Control::DiskFailing(fails)) => {
+                self.store.disk_fails = fails;
+                self.features.resumption.look_for_suspended_jobs(&mut self.store, out);
+            }
             Input::Control(Control::WallClock { ahead }) => self.store.journal.set_wall_clock(ahead),
         }
     }
@@ -240,20 +250,10 @@ impl Engine {
 
     fn request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
         let reply = match request {
-            Request::AddJob(_) | Request::GetJob(_) | Request::AckJob { .. } => {
-                unreachable!("a step sees to them itself")
-            }
-            Request::AddJobs(request) => {
-                return add::add_jobs(&mut self.store, &mut self.replicator, client, *request, out);
-            }
-            Request::AddUnique(request) => {
-                return self.searches.add_unique(
-                    &mut self.store,
-                    &mut self.replicator,
-                    Some(client),
-                    *request,
-                    out,
-                );
+            Request::GetJob(_) | Request::AckJob { .. } => unreachable!("a step sees to them itself"),
+            Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
+                let Engine { store, replicator, searches, features, .. } = self;
+                return features.add(store, replicator, searches, client, request, out);
             }
             Request::Key(request) => return self.searches.ask_about_key(&mut self.store, client, &request),
             Request::WaitJob(request) => {

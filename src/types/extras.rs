@@ -201,6 +201,8 @@ pub(crate) const DIED_IN: Tag = Tag(33);
 pub(crate) const TARGET_TTLS: Tag = Tag(34);
 /// The job was put into a topic on purpose, and does not fan out.
 pub(crate) const STAYS: Tag = Tag(35);
+/// While the job of a batch is replicated alone: the ID of the first job, and the number of jobs in four bytes.
+pub(crate) const PART_OF: Tag = Tag(50);
 /// The job was prepared, and is committed.
 pub(crate) const COMMITTED: Tag = Tag(36);
 /// Of a prepared job with REPLACE: the ID of the job that its commit cancels.

@@ -70,10 +70,10 @@ fn what_is_lost_is_asked_for_again_and_nothing_is_delivered_before_all_have_thei
     }));
     let worker = net.tell(0, "GETJOB FROM q");
     let client = net.tell(0, "ADDJOBS q 5000 REPLICATE 2 BODIES a b c");
-    let one_has_copies = |net: &mut Net| delivered(net, "GOTJOB") > 0;
-    net.run_until(Millis(1000), one_has_copies).expect("the first copies");
+    net.run_until(Millis(1000), |net| delivered(net, "REPLJOB") > 0).expect("the first copies");
     net.run(Millis(500));
     assert_eq!(net.answer(0, worker), None, "the others are not there yet");
+    assert_eq!(net.jobs(), 3, "no other node keeps a part");
     held_back.set(false);
     let answer = net.await_answer(0, client, Millis(1000)).expect("an answer");
     assert_eq!(ids_in(&answer).len(), 3, "{answer}");

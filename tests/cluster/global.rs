@@ -29,6 +29,8 @@ fn nodes_that_do_not_answer_are_counted() {
     let stat = net.await_answer(0, client, Millis(200)).expect("that is over");
     assert!(stat.contains("$3 len :2 ") && stat.contains("$5 nodes :2 $6 silent :1 $3 age :1000"), "{stat}");
     net.thaw(1);
+    // The others notice the change only with its next heartbeat.
+    net.drops_unknown = true;
     net.turn_rc1(2, true);
     let stat = net.say(0, "QSTAT q GLOBAL");
     assert!(stat.contains("$5 nodes :2 $6 silent :1 "), "{stat}");

@@ -13,6 +13,10 @@ fn seeds(net: &Net, places: &[Place]) -> Control {
     Control::Seeds(places.iter().map(address).collect())
 }
 
+fn heartbeats(net: &Net) -> usize {
+    ["MEET", "PING", "PONG"].iter().filter_map(|name| net.delivered.get(name)).sum()
+}
+
 #[test]
 fn one_meet_makes_two_nodes_members_of_each_other() {
     let mut net = Net::of(2);
@@ -22,7 +26,10 @@ fn one_meet_makes_two_nodes_members_of_each_other() {
     assert_eq!(net.nodes[1].disk.myself().and_then(|line| line.ip), Some(ip(2)), "it learns its own address");
     let info = net.info(0);
     assert_eq!((info.known_nodes, info.reachable_nodes, info.size), (2, 1, 2));
-    assert_eq!((info.messages_sent, info.messages_received), (2, 2), "MEET, PONG, and the same back");
+    assert_eq!(heartbeats(&net), 4, "MEET, PONG, and the same back");
+    net.run(Millis(50));
+    let [one, other] = [0, 1].map(|place| net.info(place));
+    assert_eq!((one.messages_sent, one.messages_received), (other.messages_received, other.messages_sent));
 }
 
 #[test]
@@ -35,8 +42,11 @@ fn a_whole_cluster_agrees_after_two_seconds() {
         let took = net.run_until(Millis(2000), Net::agrees);
         assert!(took.is_some(), "{count} nodes that join at once");
         // Each pair greets both ways, and each greeting is answered; a third of that again for those who met twice.
+        // A node that still misses members asks for more.
         let (frames, bytes) = net.traffic();
-        assert!(frames <= 3 * count * (count - 1), "{frames} frames");
+        assert!(heartbeats(&net) <= 3 * count * (count - 1) + 2 * count, "{} heartbeats", heartbeats(&net));
+        // Each new member also probes each peer twice, and asks for its policies.
+        assert!(frames <= 10 * count * (count - 1), "{frames} frames");
         println!("{count} nodes that join at once: {took:?}, {frames} frames, {bytes} bytes");
     }
 }

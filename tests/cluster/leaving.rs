@@ -175,7 +175,10 @@ fn a_job_that_may_be_delivered_once_is_delivered_once() {
         (0..100).map(|_| net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0")).collect();
     (0..10).for_each(|_| assert!(net.take(0, "q").is_some()));
     leave(&mut net, 0).expect("it ends");
-    let taken = take_all(&mut net, &[1, 2]);
+    let mut taken = take_all(&mut net, &[1, 2]);
+    // A fetch sets other jobs on their way between the nodes.
+    net.run(Millis(20));
+    take_all(&mut net, &[1, 2]).into_iter().for_each(|(job, times)| *taken.entry(job).or_default() += times);
     assert_eq!(taken.len(), 90);
     assert!(taken.iter().all(|(job, times)| jobs.contains(job) && *times == 1));
     net.run(Millis(30_000));

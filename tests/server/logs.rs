@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Read as _;
 
+use crate::http::Http;
 use crate::support::{Connection, Scratch};
 use crate::tools::{launch, launch_piped, text, wait_until, words};
 
@@ -92,4 +93,18 @@ fn a_maxmemory_above_what_the_machine_has_is_a_warning_with_both_numbers() {
     let log = fs::read_to_string(dir.path().join("my.log")).expect("it is text");
     let line = log.lines().find(|line| line.contains("maxmemory is more than")).expect("the server warns");
     assert!(line.contains("maxmemory=1000000000000000") && line.contains("limit="), "{line}");
+}
+
+#[test]
+fn a_refused_tick_of_a_schedule_is_logged_once_and_counted_each_time() {
+    let dir = Scratch::new();
+    let log = dir.path().join("my.log");
+    let http = Http::start(&["--logfile", log.to_str().expect("the path is text")]);
+    let mut connection = http.server.connect();
+    connection.run("PAUSE q in");
+    connection.run("CRON SET beat EVERY 1s QUEUE q BODY x");
+    wait_until("two ticks are refused", || http.metric("disque_scheduled_jobs_refused_total") >= 2.0);
+    let log = fs::read_to_string(log).expect("it is text");
+    let lines: Vec<&str> = log.lines().filter(|line| line.contains("schedule was refused")).collect();
+    assert!(matches!(lines[..], [line] if line.contains("beat") && line.contains("paused")), "{log}");
 }

@@ -142,19 +142,7 @@ pub(crate) fn derived_job<'a>(
     queue: &'a [u8],
     extras: Extras<'static>,
 ) -> AddJob<'a> {
-    AddJob {
-        queue,
-        body: BodyArg::Kept(store.jobs[source].body.clone()),
-        timeout: Millis(0),
-        replicate: None,
-        ttl: None,
-        retry: None,
-        delay: Span32::ZERO,
-        at: None,
-        maxlen: None,
-        replication: Replication::Sync,
-        extras,
-    }
+    AddJob::plain(queue, BodyArg::Kept(store.jobs[source].body.clone()), extras)
 }
 
 #[inline(always)]

@@ -196,6 +196,32 @@ pub struct AddJob<'a> {
     pub extras: Extras<'static>,
 }
 
+impl<'a> AddJob<'a> {
+    /// A job without options, whose producer waits for its replicas.
+    pub(crate) fn plain(queue: &'a [u8], body: BodyArg<'a>, extras: Extras<'static>) -> AddJob<'a> {
+        AddJob {
+            queue,
+            body,
+            timeout: Millis(0),
+            replicate: None,
+            ttl: None,
+            retry: None,
+            delay: Span32::ZERO,
+            at: None,
+            maxlen: None,
+            replication: Replication::Sync,
+            extras,
+        }
+    }
+
+    /// The same request with its own body and an empty queue name, so that it borrows nothing.
+    pub(crate) fn without_queue(self) -> AddJob<'static> {
+        let AddJob { timeout, replicate, ttl, retry, delay, at, maxlen, replication, extras, .. } = self;
+        let body = BodyArg::Kept(self.body.into_body());
+        AddJob { queue: b"", body, timeout, replicate, ttl, retry, delay, at, maxlen, replication, extras }
+    }
+}
+
 /// Jobs that are added together, and differ in their bodies only.
 #[derive(Debug)]
 pub struct AddJobs<'a> {

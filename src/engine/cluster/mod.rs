@@ -189,6 +189,15 @@ impl Cluster {
         self.table.members().iter().any(|node| !self.table[node].answers())
     }
 
+    /// Whether the last attempt to connect has failed for every other node that is known.
+    pub(in crate::engine) fn is_isolated(&self) -> bool {
+        self.table
+            .members()
+            .iter()
+            .all(|node| self.table[node].dial.failures > 0 && !self.table[node].answers())
+            && self.handshakes.iter().all(|handshake| handshake.dial.failures > 0)
+    }
+
     /// Whether nobody else is known.
     pub(in crate::engine) fn is_alone(&self) -> bool {
         self.table.is_alone()

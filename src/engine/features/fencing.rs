@@ -1,15 +1,16 @@
 //! ACKJOB, NACK and WORKING with TOKEN: they act only for the worker that got the job last.
 //!
 //! Only a holder can check a token. A node without a replica forwards the command to all others, and the responsible holder
-//! runs it. So a worker may reconnect to any node.
+//! runs it. So a worker may reconnect to any node. For THEN the holder only verifies the token, and the node goes on itself.
 
 use super::{retry, worker};
 use crate::bus::{Extension, Features};
+use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::Failure;
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
+use crate::engine::api::request::{AddUnique, Failure, OnceAdded};
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
@@ -31,17 +32,32 @@ const REFUSAL: Tag = Tag(1003);
 const REFUSALS: [Refusal; 5] =
     [Refusal::Stale, Refusal::Cancelled, Refusal::TooLate, Refusal::OlderThanWorkingLimit, Refusal::Acked];
 
-/// The commands that this node has forwarded, each with its client until that has its reply.
+/// The command that only asks whether a token is current. Its result is 1 or 0.
+const VERIFY: &[u8] = b"verify";
+
+/// The commands that this node has forwarded.
 #[derive(Debug, Default)]
-pub(crate) struct Forwards(Gather<Option<ClientId>>);
+pub(crate) struct Forwards {
+    /// Each with its worker, until a holder has answered.
+    rounds: Gather<Option<Worker>>,
+    /// THEN requests that are to go on in this step.
+    verified: Vec<(Option<ClientId>, OwnedAdd)>,
+}
+
+#[derive(Debug)]
+struct Worker {
+    client: ClientId,
+    /// The job that it adds with THEN.
+    then: Option<Box<OwnedAdd>>,
+}
 
 impl Forwards {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.0.next_deadline()
+        self.rounds.next_deadline()
     }
 
     pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
-        self.0.forget_node(node, now);
+        self.rounds.forget_node(node, now);
     }
 }
 
@@ -54,21 +70,81 @@ impl Forwards {
         request: &Fenced<'_>,
         out: &mut Effects,
     ) {
-        let asked = store.nodes.responsive().intersection(store.nodes.those_with(Features::EXTENSIONS));
-        if asked.is_empty() || store.remembers(&request.id) {
+        if !needs_holder(store, &request.id) {
             let reply = run_fenced(store, replicator, request, out);
             return out.reply(client, reply);
         }
-        let number = self.0.begin(Some(client), asked, asked, store.rt.now + TIMEOUT);
-        self.0.reply(number, NodeIndex::MYSELF, |_| {});
-        store.rt.blocked.insert(client, WaitsFor::Nodes);
-        store.rt.work_by(store.rt.now + TIMEOUT);
-        store.send_extension(
-            asked,
-            request.id,
-            &Extension::Forward { request: number, command: write_command(request) },
+        self.forward(store, Worker { client, then: None }, request.id, write_command(request), out);
+    }
+
+    /// Asks the holders about the token of a THEN request that this node cannot check. Returns any other request.
+    pub(super) fn verify_token<'a>(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        request: AddUnique<'a>,
+        out: &mut Effects,
+    ) -> Option<AddUnique<'a>> {
+        let (Some(OnceAdded::EndJob { id, .. }), Some(token)) =
+            (&request.unique.once_added, request.job.extras.get(TOKEN))
+        else {
+            return Some(request);
+        };
+        if !needs_holder(store, id) {
+            return Some(request);
+        }
+        let (id, command) = (*id, Extras::NONE.with(COMMAND, VERIFY).with(TOKEN, token));
+        self.forward(
+            store,
+            Worker { client, then: Some(Box::new(OwnedAdd::unique(request))) },
+            id,
+            command,
             out,
         );
+        None
+    }
+
+    pub(super) fn take_verified(&mut self) -> Vec<(Option<ClientId>, OwnedAdd)> {
+        std::mem::take(&mut self.verified)
+    }
+
+    fn forward(
+        &mut self,
+        store: &mut Store,
+        worker: Worker,
+        id: JobId,
+        command: Extras<'_>,
+        out: &mut Effects,
+    ) {
+        let asked = peers(store);
+        store.rt.blocked.insert(worker.client, WaitsFor::Nodes);
+        let request = self.rounds.begin(Some(worker), asked, asked, store.rt.now + TIMEOUT);
+        self.rounds.reply(request, NodeIndex::MYSELF, |_| {});
+        store.rt.work_by(store.rt.now + TIMEOUT);
+        store.send_extension(asked, id, &Extension::Forward { request, command }, out);
+    }
+
+    /// A holder has answered, or none will.
+    fn settle(&mut self, store: &mut Store, worker: Worker, reply: Option<Reply>, out: &mut Effects) {
+        let (client, stale) = (worker.client, Reply::Refused(Refusal::Stale));
+        match (worker.then, reply) {
+            (None, reply) => store.rt.blocked.answer(client, reply.unwrap_or(stale), out),
+            (Some(_), Some(Reply::Int(0))) => store.rt.blocked.answer(client, stale, out),
+            (Some(mut then), reply) => {
+                // A request that keeps its token succeeds only as the repetition of one that has succeeded.
+                if reply.is_some() {
+                    then.job_mut().extras.remove(TOKEN);
+                }
+                self.verified.push((store.rt.blocked.remove(client).map(|_| client), *then));
+            }
+        }
+    }
+
+    /// If no holder has run the command, the worker must take the job for lost to it, whether all nodes have answered or not.
+    fn end_forward(&mut self, store: &mut Store, gathered: Gathered<Option<Worker>>, out: &mut Effects) {
+        if let Gathered::Complete(Some(worker)) | Gathered::Partial(Some(worker), _) = gathered {
+            self.settle(store, worker, None, out);
+        }
     }
 
     /// A node has run a forwarded command, or has nothing to do with it.
@@ -81,20 +157,21 @@ impl Forwards {
         out: &mut Effects,
     ) {
         let refusal = result.get(REFUSAL).and_then(|code| REFUSALS.get(usize::from(*code.first()?)));
-        let mut reply = result.integer(NUMBER).map(Reply::Int).or(refusal.map(|why| Reply::Refused(*why)));
+        let reply = result.integer(NUMBER).map(Reply::Int).or(refusal.map(|why| Reply::Refused(*why)));
         let mut answered = None;
-        let gathered = self.0.reply(request, sender, |client| answered = client.take_if(|_| reply.is_some()));
-        if let Some((client, reply)) = answered.zip(reply.take()) {
-            store.rt.blocked.answer(client, reply, out);
+        let gathered =
+            self.rounds.reply(request, sender, |worker| answered = worker.take_if(|_| reply.is_some()));
+        if let Some(worker) = answered {
+            self.settle(store, worker, reply, out);
         }
         if let Some(gathered) = gathered {
-            end_forward(store, gathered, out);
+            self.end_forward(store, gathered, out);
         }
     }
 
     pub(super) fn time_out_forwards(&mut self, store: &mut Store, out: &mut Effects) {
-        while let Some(gathered) = self.0.pop_overdue(store.rt.now) {
-            end_forward(store, gathered, out);
+        while let Some(gathered) = self.rounds.pop_overdue(store.rt.now) {
+            self.end_forward(store, gathered, out);
         }
     }
 }
@@ -135,10 +212,12 @@ pub(crate) fn forward_message(
         let job = &store.jobs[index];
         job.is_in_flight() || store.is_first_of(job.replicas.confirmed().intersection(others), id)
     });
-    let result = match read_command(id, command)
-        .filter(|_| is_responsible)
-        .map(|command| run_fenced(store, replicator, &command, out))
-    {
+    let reply = match command.get(COMMAND) {
+        _ if !is_responsible => None,
+        Some(VERIFY) => verify(store, &id, command),
+        _ => read_command(id, command).map(|command| run_fenced(store, replicator, &command, out)),
+    };
+    let result = match reply {
         Some(Reply::Int(number)) => Extras::NONE.with(NUMBER, &number.to_le_bytes()),
         Some(Reply::Refused(why)) => {
             Extras::NONE.with(REFUSAL, &[REFUSALS.iter().position(|known| *known == why).unwrap_or(0) as u8])
@@ -148,11 +227,19 @@ pub(crate) fn forward_message(
     store.send_extension(NodeSet::only(sender), id, &Extension::Forwarded { request, result }, out);
 }
 
-/// If no holder has run the command, the worker must take the job for lost to it, whether all nodes have answered or not.
-fn end_forward(store: &mut Store, gathered: Gathered<Option<ClientId>>, out: &mut Effects) {
-    if let Gathered::Complete(Some(client)) | Gathered::Partial(Some(client), _) = gathered {
-        store.rt.blocked.answer(client, Reply::Refused(Refusal::Stale), out);
-    }
+fn peers(store: &Store) -> NodeSet {
+    store.nodes.responsive().intersection(store.nodes.those_with(Features::EXTENSIONS))
+}
+
+/// Whether only another node can check a token of this job.
+fn needs_holder(store: &Store, id: &JobId) -> bool {
+    !peers(store).is_empty() && !store.remembers(id)
+}
+
+/// Whether the token of a command is current; `None` if the job is over.
+fn verify(store: &Store, id: &JobId, command: &Extras<'_>) -> Option<Reply> {
+    let job = store.jobs.find(id).filter(|job| store.jobs[*job].phase != Phase::Ended)?;
+    Some(Reply::Int(store.is_token_current(job, command.number(TOKEN)?, false).into()))
 }
 
 fn write_command(request: &Fenced<'_>) -> Extras<'static> {

@@ -31,6 +31,7 @@ impl FeatureSet {
             Lifecycle::Flushed => {
                 self.moves = Moves::default();
                 self.replays.clear();
+                self.joining.jobs_were_flushed();
                 self.schedules.load_schedules(store);
             }
             Lifecycle::NodeBack(_)
@@ -57,6 +58,7 @@ impl FeatureSet {
             self.readings.next_deadline(),
             self.questions.next_deadline(),
             self.forwards.next_deadline(),
+            self.joining.next_deadline(),
             self.bulk.next_deadline(),
             self.subscriptions.next_deadline(),
         ];
@@ -83,6 +85,10 @@ impl FeatureSet {
         }
         self.questions.answer_without_the_silent(store, out);
         self.forwards.time_out_forwards(store, out);
+        for (client, request) in self.joining.continue_joining(store, out) {
+            request.run(|request| self.add(store, replicator, searches, client, request, out));
+        }
+        self.continue_chains(store, replicator, searches, out);
         self.bulk.continue_bulk(store, replicator, out);
         self.subscriptions.look_at_subscriptions(store, replicator, &mut self.bulk, out);
     }

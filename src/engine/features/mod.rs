@@ -1,9 +1,11 @@
 //! Features: everything that is built from the layers below. Each has a struct with private state, or needs none.
 
+pub(crate) mod adding;
 pub(crate) mod bulk;
 pub(crate) mod dead_letter;
 pub(crate) mod fencing;
 pub(crate) mod history;
+pub(crate) mod joining;
 pub(crate) mod lifecycle;
 pub(crate) mod overflow;
 pub(crate) mod prepared;
@@ -23,6 +25,7 @@ use bulk::purge::Purges;
 use fencing::Forwards;
 use history::read::Readings;
 use history::replay::Replays;
+use joining::Joining;
 use query::global::Questions;
 use schedules::Schedules;
 use timers::Resumption;
@@ -46,4 +49,5 @@ pub(crate) struct FeatureSet {
     pub(crate) resumption: Resumption,
     pub(crate) missed_bindings: MissedBindings,
     pub(crate) forwards: Forwards,
+    pub(crate) joining: Joining,
 }

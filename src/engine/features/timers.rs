@@ -32,8 +32,8 @@ impl Resumption {
 }
 
 impl Resumption {
-    /// A policy has changed, which may have ended a pause.
-    pub(super) fn look_for_suspended_jobs(&mut self, store: &mut Store, out: &mut Effects) {
+    /// A pause may have ended, or a failure of the disk.
+    pub(crate) fn look_for_suspended_jobs(&mut self, store: &mut Store, out: &mut Effects) {
         if store.count_in(Phase::Suspended) > 0 {
             self.scan = JobScan::START;
             store.rt.work_by(store.rt.now);
@@ -47,7 +47,9 @@ impl Resumption {
         }
         let (slots, mut scan) = (store.scan_slots.take(), self.scan);
         let found = scan.next(&store.jobs, slots, RESUMED_AT_ONCE, |job| {
-            job.phase == Phase::Suspended && !store.policy(job.queue).pause.input
+            let is_held =
+                || if job.is_at_most_once() { store.disk_fails } else { store.policy(job.queue).pause.input };
+            job.phase == Phase::Suspended && !is_held()
         });
         self.scan = scan;
         for index in found {

@@ -315,7 +315,10 @@ fn digest_of(store: &Store, nodes: NodeSet) -> u32 {
 /// ACKJOB of a job that this node does not know: others may know it, now or when they are back. A leaving node
 /// remembers the acknowledgement as well, until everybody has heard of it: nobody else would.
 fn ack_unknown(store: &mut Store, id: JobId, why: EndReason, out: &mut Effects) {
-    if !id.is_at_least_once() {
+    // The only holder of an at-most-once job may be away, and would deliver a cancelled job when it is back.
+    let may_miss_it =
+        why != EndReason::Acknowledged && !store.nodes.acquainted().contains_all(store.nodes.members());
+    if !id.is_at_least_once() && !may_miss_it {
         return ack_unknown_once(store, id, why, out);
     }
     // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.

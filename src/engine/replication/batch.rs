@@ -5,13 +5,13 @@
 //! none, so the same holds if the node that adds them dies before its client has an answer.
 //!
 //! While they wait, each of them is a job that waits for its copies as any other. So whatever is silent at first is asked for
-//! each job alone, and whatever else may happen to a waiting job may happen to one of these: then it happens to all.
+//! each job alone (`batch_parts.rs`), and whatever else may happen to a waiting job may happen to one of these: then it happens to all.
 
 use std::collections::BTreeMap;
 
 use super::copy::{self, Confirm};
 use super::pending::{Then, Waiting};
-use super::{Replicator, placement, replica};
+use super::{Replicator, batch_parts, placement, replica};
 use crate::bus::{Message, Sibling};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::input::ClientId;
@@ -23,6 +23,7 @@ use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
+use crate::engine::store::phase::Phase;
 use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet};
 
 /// Most bytes of bodies that are sent in one message. Longer ones travel alone, so that nothing else waits for them.
@@ -35,6 +36,7 @@ const LOOK_AGAIN: Millis = Millis(50);
 struct Batch {
     client: ClientId,
     jobs: Vec<JobIndex>,
+    ids: Vec<JobId>,
     /// So many from the first on have their copies.
     ready: usize,
     waiting: Waiting,
@@ -76,13 +78,15 @@ impl Replicator {
             self.pending.insert(*index, &store.jobs[*index], waiting);
             store.set_due(*index, Due::Never);
         }
-        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ready: 0, waiting });
+        let ids = jobs.iter().map(|index| store.jobs[*index].id).collect();
+        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, waiting });
         // Jobs of a group differ in their places, for which the common message has no room.
         if replication == Replication::Sync && bytes <= TOGETHER && !store.lacks_place(jobs[0]) {
             send_together(store, &jobs, out);
             copy::plan_next_try(store, jobs[0], waiting);
             return self.look_at_batch(store, number, out);
         }
+        batch_parts::mark(store, &jobs);
         for index in jobs {
             self.wait_for_copies(store, index, waiting, replication, out);
             // If no other node can be asked, the first job settles the whole batch.
@@ -95,6 +99,7 @@ impl Replicator {
     /// One of the jobs needs another try: so may the others.
     pub(super) fn hurry_batch(&mut self, store: &mut Store, number: u64) {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
+        batch_parts::mark(store, &batch.jobs);
         for index in batch.jobs.clone() {
             if store.jobs[index].requeue_at.is_never() {
                 store.set_due(index, Due::Attempt(store.rt.now));
@@ -134,12 +139,12 @@ impl Replicator {
     }
 
     fn batch_exists(&mut self, store: &mut Store, number: u64, out: &mut Effects) {
-        let Some(Batch { client, jobs, .. }) = self.batches.by_number.remove(&number) else { return };
+        let Some(Batch { client, jobs, ids, .. }) = self.batches.by_number.remove(&number) else { return };
         if copy::replication_of(store, jobs[0]) == Replication::OnDisk {
             store.hold_replies(Hold::Disk);
         }
-        let ids = jobs.iter().map(|index| store.jobs[*index].id).collect();
         for index in jobs {
+            batch_parts::unmark(store, index);
             self.end_waiting(store, index);
             self.set_free(store, index, out);
         }
@@ -156,9 +161,34 @@ impl Replicator {
 
     /// One of the jobs will not come into being: none will.
     pub(super) fn refuse_batch(&mut self, store: &mut Store, number: u64, why: Refusal, out: &mut Effects) {
+        // Otherwise a client has deleted one of them, or they expire: no holder is to keep any.
+        if why == Refusal::NotReplicated {
+            self.withdraw_batch(store, number, out);
+        }
         if let Some(client) = self.abandon_batch(store, number, out) {
             store.rt.blocked.answer(client, Reply::Refused(why), out);
         }
+    }
+
+    /// Asks the other holders to drop all jobs or none. The caller then abandons the batch.
+    pub(super) fn withdraw_batch(&mut self, store: &mut Store, number: u64, out: &mut Effects) {
+        let Some(batch) = self.batches.by_number.get(&number) else { return };
+        if !batch_parts::all_keep_batches_whole(store) {
+            return;
+        }
+        let mut holders = NodeSet::EMPTY;
+        for id in &batch.ids {
+            let Some(index) =
+                store.jobs.find(id).filter(|index| store.jobs[*index].phase == Phase::Replicating)
+            else {
+                continue;
+            };
+            let others = store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
+            holders = holders.union(others);
+            // So no DELJOB is sent, and no tombstone stays.
+            store.remove_holders(index, others);
+        }
+        self.batch_parts.withdraw(store, &batch.ids, holders, out);
     }
 
     /// Gives the jobs up, and says who waited for them.

@@ -6,7 +6,8 @@
 
 use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
-use super::{Replicator, ack, create, offers};
+use super::release::{self, Releases};
+use super::{Replicator, ack, batch_parts, create, offers};
 use crate::bus::Notice;
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
@@ -230,6 +231,8 @@ impl Replicator {
             if self.has_copies(store, index) {
                 self.replicated(store, index, out);
             }
+        } else if release::awaits_reservation(store, index) {
+            self.reservation_confirmed(store, sender, index, out);
         } else if store.nodes.is_leaving() {
             self.copied_elsewhere(store, index, out);
         }
@@ -257,7 +260,7 @@ impl Replicator {
     #[inline]
     pub(super) fn set_free(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let keeps = store.jobs[index].holders().contains(NodeIndex::MYSELF);
-        if !keeps && set_free_elsewhere(store, index, store.jobs[index].delay, out) {
+        if !keeps && set_free_elsewhere(store, &mut self.releases, index, store.jobs[index].delay, out) {
             store.drop_record(index);
         } else {
             // If nobody can be told to queue it, it is better here than nowhere.
@@ -321,6 +324,7 @@ fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, 
     let free = candidates.without(store.jobs[index].holders());
     let offered_to = offers::told_by_copy(store, index).intersection(free);
     let chosen = match offered_to.is_empty() || wanted == 0 {
+        _ if let Some(holders) = batch_parts::holders_of_first(store, index) => holders.intersection(free),
         true if placement::needs_able_holders(store, index) => {
             placement::choose_holders(store, index, free, wanted)
         }
@@ -419,6 +423,7 @@ fn keep_after_all(store: &mut Store, index: JobIndex, waiting: Waiting) {
 /// can be told.
 pub(super) fn set_free_elsewhere(
     store: &mut Store,
+    releases: &mut Releases,
     index: JobIndex,
     delay: Span32,
     out: &mut Effects,
@@ -442,6 +447,9 @@ pub(super) fn set_free_elsewhere(
         store.nodes.send(node, Outgoing::YourJobs { images }, out);
     } else {
         store.tell(node, id, Notice::Enqueue { delay }, out);
+    }
+    if store.jobs[index].is_at_most_once() {
+        releases.release(store, index, node, delay, out);
     }
     true
 }

@@ -172,7 +172,8 @@ impl Replicator {
             // It goes when all holders have heard of the acknowledgement. Who is away would deliver the job again.
             Phase::Ended => {}
             Phase::Reserved => {
-                if store.rt.now.since(job.ctime.millis()) > PARKING {
+                // No replica has come since this node began to leave.
+                if store.rt.now.since(self.drain.starts_at) > PARKING {
                     store.drop_record(index);
                 }
             }
@@ -236,13 +237,17 @@ impl Replicator {
         let left = Span32::new(job.requeue_at.since(store.rt.now));
         let taken_over = match job.phase {
             Phase::Replicating | Phase::Ended | Phase::HandingOff | Phase::Leased | Phase::Reserved => false,
-            Phase::Queued => copy::set_free_elsewhere(store, index, Span32::ZERO, out),
+            Phase::Queued => copy::set_free_elsewhere(store, &mut self.releases, index, Span32::ZERO, out),
             // The new holder finds it due in a moment, and looks at the pause itself.
-            Phase::Suspended => copy::set_free_elsewhere(store, index, Span32::new(Millis(1)), out),
+            Phase::Suspended => {
+                copy::set_free_elsewhere(store, &mut self.releases, index, Span32::new(Millis(1)), out)
+            }
             // A holder that has only just got its replica knows nothing of the backoff.
-            Phase::BackingOff if job.replicate == 1 => copy::set_free_elsewhere(store, index, left, out),
+            Phase::BackingOff if job.replicate == 1 => {
+                copy::set_free_elsewhere(store, &mut self.releases, index, left, out)
+            }
             Phase::Delayed | Phase::Prepared | Phase::AwaitingFanOut | Phase::Standby if is_mine => {
-                copy::set_free_elsewhere(store, index, left, out)
+                copy::set_free_elsewhere(store, &mut self.releases, index, left, out)
             }
             Phase::Delayed | Phase::Prepared | Phase::AwaitingFanOut | Phase::Standby | Phase::BackingOff => {
                 true

@@ -1,7 +1,9 @@
 //! What replication does when the cluster or this node changes.
 
 use super::Replicator;
+use super::batch_parts::BatchParts;
 use super::outcome_transfer::OutcomeTransfer;
+use super::release::Releases;
 use super::repair::RepairScan;
 use super::sequence::Places;
 use crate::engine::api::effect::Effects;
@@ -18,11 +20,15 @@ impl Replicator {
     pub(crate) fn replication_hears(&mut self, store: &mut Store, event: &Lifecycle, out: &mut Effects) {
         match *event {
             Lifecycle::NodeBack(node) => self.peer_is_back(store, node),
-            Lifecycle::NodeAnswers(node) => self.link_can_be_used(store, node, out),
+            Lifecycle::NodeAnswers(node) => {
+                self.batch_parts.repeat_withdrawals(store, node, out);
+                self.link_can_be_used(store, node, out);
+            }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(store, node),
             Lifecycle::NodeFailed(node) => self.peer_has_failed(store, node),
             Lifecycle::NodeForgotten(node) => {
                 self.drain.forget_node(node);
+                self.releases.forget_node(node);
                 self.recovery.forget_node(node);
                 self.peer_is_forgotten(store, node);
                 // Its row may be given to another node, so the offers begin anew.
@@ -39,6 +45,8 @@ impl Replicator {
             Lifecycle::Flushed => {
                 self.pending.clear();
                 self.batches.clear();
+                self.batch_parts = BatchParts::default();
+                self.releases = Releases::default();
                 self.repair.clear_jobs();
                 self.places = Places::default();
             }
@@ -63,6 +71,8 @@ impl Replicator {
             store.references.next_check(),
             self.drain.next_deadline(has_jobs),
             self.places.next_deadline(),
+            self.releases.next_deadline(),
+            self.batch_parts.next_deadline(),
         ];
         times.into_iter().flatten().min()
     }
@@ -71,13 +81,18 @@ impl Replicator {
         self.continue_repair(store, out);
         self.continue_drain(store, out);
         self.ask_for_clocks(store, out);
+        self.releases.repeat(store, out);
+        self.batch_parts.expire(store);
     }
 
     /// The producer of a job that waits for its replicas has disconnected.
     pub(crate) fn producer_gone(&mut self, store: &mut Store, what: WaitsFor, out: &mut Effects) {
         match what {
             WaitsFor::Replicas(job) => self.abandon(store, job, out),
-            WaitsFor::Batch(batch) => _ = self.abandon_batch(store, batch, out),
+            WaitsFor::Batch(batch) => {
+                self.withdraw_batch(store, batch, out);
+                self.abandon_batch(store, batch, out);
+            }
             _ => {}
         }
     }

@@ -5,6 +5,7 @@
 pub(crate) mod ack;
 pub(crate) mod arbitration;
 pub(crate) mod batch;
+pub(crate) mod batch_parts;
 pub(crate) mod cancel;
 pub(crate) mod copy;
 pub(crate) mod create;
@@ -18,16 +19,19 @@ pub(crate) mod pending;
 pub(crate) mod placement;
 pub(crate) mod quorum;
 pub(crate) mod recovery;
+pub(crate) mod release;
 pub(crate) mod repair;
 pub(crate) mod replica;
 pub(crate) mod sequence;
 
 use crate::types::UnixMillis;
 use batch::Batches;
+use batch_parts::BatchParts;
 use drain::Drain;
 use outcome_transfer::OutcomeTransfer;
 use pending::Pending;
 use recovery::Recovery;
+use release::Releases;
 use repair::RepairScan;
 use sequence::Places;
 
@@ -35,6 +39,8 @@ use sequence::Places;
 pub(crate) struct Replicator {
     pending: Pending,
     batches: Batches,
+    batch_parts: BatchParts,
+    releases: Releases,
     places: Places,
     repair: RepairScan,
     recovery: Recovery,
@@ -49,6 +55,8 @@ impl Replicator {
         Replicator {
             pending: Pending::new(seed),
             batches: Batches::default(),
+            batch_parts: BatchParts::default(),
+            releases: Releases::default(),
             places: Places::default(),
             repair: RepairScan::default(),
             recovery: Recovery::default(),

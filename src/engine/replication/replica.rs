@@ -1,7 +1,7 @@
 //! The receiving side of replication: whether this node keeps a copy that another one sends, and its confirmation.
 
 use super::copy::{self, Confirm};
-use super::{Replicator, ack, cancel, offers};
+use super::{Replicator, ack, batch_parts, cancel, offers, release};
 use crate::bus::Notice;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::request::states::JobState;
@@ -27,9 +27,27 @@ impl Replicator {
     ) {
         // Silence makes the other node ask somebody else.
         let name = store.queues.find(&image.queue);
-        if !takes_copies(store, &image, name) || (confirm == Confirm::OnDisk && !store.has_file()) {
-            return store.refused_copies.insert(image.id, store.rt.now);
+        let is_taken = takes_copies(store, &image, name) || release::is_requested(store, sender, &image);
+        if !is_taken || (confirm == Confirm::OnDisk && !store.has_file()) {
+            store.refused_copies.insert(image.id, store.rt.now);
+        } else if batch_parts::part_of(&image.extras).is_some() {
+            self.take_part(store, sender, &image, confirm, out);
+        } else {
+            self.take_replica(store, sender, image, name, confirm, out);
         }
+    }
+
+    /// Keeps a replica for which there is room. `name` is its queue, if this node knows that.
+    #[inline]
+    pub(super) fn take_replica(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        image: JobImage<'_>,
+        name: Option<QueueId>,
+        confirm: Confirm,
+        out: &mut Effects,
+    ) {
         let (id, is_offer) = (image.id, store.can_offer(sender, image.flags));
         if store.is_image_purged(&image, name) {
             return cancel::refuse_purged(store, sender, id, out);

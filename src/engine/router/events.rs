@@ -7,6 +7,7 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::OnceAdded;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{overflow, prepared};
+use crate::engine::replication::release;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::store::phase::Phase;
@@ -85,6 +86,12 @@ impl Engine {
             ),
             Event::OutcomeRecorded(job) => self.replicator.offer_outcome(&mut self.store, job),
             Event::ReplicasRequested => self.replicator.retry_repair_later(&mut self.store),
+            Event::ReservationWanted { job, node } => {
+                release::send_reservation(&mut self.store, job, node, out)
+            }
+            Event::ImportedIntoTopic(job) => {
+                fan_out::check_import(&mut self.store, &mut self.replicator, &job, out)
+            }
             Event::BindingLearned => self.features.missed_bindings.look_for_missed_bindings(&mut self.store),
             Event::KeyedJobCreated { key, job } => {
                 self.searches.key_has_job(&mut self.store, &mut self.replicator, key, job, out)

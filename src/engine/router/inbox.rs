@@ -14,7 +14,7 @@ use crate::engine::features::history::read;
 use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::{dashboard, global};
 use crate::engine::features::topics::fan_out;
-use crate::engine::features::{fencing, prepared};
+use crate::engine::features::{fencing, joining, prepared};
 use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer};
 use crate::types::{Filter, FilterError, JobId, NodeIndex};
@@ -199,7 +199,25 @@ impl Engine {
                 out,
             ),
             Some(Extension::Forwarded { request, result }) => {
-                self.features.forwards.forwarded_message(&mut self.store, sender, request, &result, out)
+                self.features.forwards.forwarded_message(&mut self.store, sender, request, &result, out);
+                self.features.continue_chains(&mut self.store, &mut self.replicator, &mut self.searches, out);
+            }
+            Some(Extension::Probe { follows_policies }) => {
+                joining::answer_probe(&mut self.store, sender, follows_policies, out)
+            }
+            Some(Extension::ProbeReply { follows_policies, reached }) => self
+                .features
+                .joining
+                .probe_answered(&mut self.store, sender, (follows_policies, reached), out),
+            Some(Extension::Release { delay }) => {
+                self.delivery.job_released(&mut self.store, sender, job, delay, out)
+            }
+            Some(Extension::Shipped(queue)) => {
+                self.features.moves.shipment_ended(&mut self.store, sender, &queue)
+            }
+            Some(Extension::Released) => self.replicator.release_confirmed(sender, job),
+            Some(Extension::Withdrawn(others)) => {
+                self.replicator.batch_withdrawn(&mut self.store, job, &others)
             }
             Some(Extension::PermitsExhausted(queue)) => {
                 self.delivery.permits_exhausted(&mut self.store, &queue, out)

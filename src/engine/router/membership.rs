@@ -20,9 +20,13 @@ use crate::types::{NodeId, NodeIndex, UnixMillis};
 impl Engine {
     /// Lets the cluster half take in something, and acts on what came of it.
     fn in_cluster<T>(&mut self, out: &mut Effects, act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T) -> T {
+        let was_alone = self.store.nodes.is_alone();
         let Store { rt: Runtime { now, settings, rng: chance, .. }, nodes, .. } = &mut self.store;
         let result = act(nodes, &mut Turn { now: *now, settings, chance, out });
         self.store.note_able_nodes();
+        if was_alone {
+            self.features.joining.was_alone(&mut self.store);
+        }
         self.deliver_events(out);
         for event in self.store.nodes.take_events() {
             let event = match event {

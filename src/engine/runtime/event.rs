@@ -22,6 +22,10 @@ pub(crate) enum Event {
     BindingLearned,
     /// A holder has lost its replica of a job, and was sent another.
     ReplicasRequested,
+    /// A job has come from another node into a queue that is a topic.
+    ImportedIntoTopic(JobId),
+    /// An at-most-once job is to go to the queue of this node.
+    ReservationWanted { job: JobId, node: NodeIndex },
     /// The job for a key has its replicas.
     KeyedJobCreated { key: KeyMark, job: JobId },
     /// The job for a key cannot be created.

@@ -171,7 +171,7 @@ impl JobTable {
     }
 
     /// Replaces the extras of a job.
-    pub(super) fn set_extras(&mut self, job: JobIndex, extras: Extras<'static>) {
+    pub(crate) fn set_extras(&mut self, job: JobIndex, extras: Extras<'static>) {
         let record = self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job));
         if record.has_extras() || !extras.is_empty() {
             self.extras.set(record, job, extras);

@@ -25,7 +25,8 @@ pub(crate) enum Phase {
     Delayed,
     /// A delivery has failed, and no node queues it before the backoff is over.
     BackingOff,
-    /// It fell due while its queue was paused for input, and is queued when the pause ends.
+    /// It fell due while its queue was paused for input, or is an at-most-once job whose delivery the failing disk could
+    /// not record. It is queued when that ends.
     Suspended,
     /// It is being replaced by a dead letter or a moved job, and ends when that has its replicas.
     HandingOff,

@@ -58,15 +58,14 @@ fn the_ttl_option_overrides_that_of_a_bound_queue() {
 }
 
 #[test]
-fn a_job_that_a_new_node_accepted_for_a_topic_fans_out_once_the_node_knows_the_binding() {
+fn a_job_that_a_lone_node_accepted_for_a_topic_fans_out_once_the_node_knows_the_binding() {
     each(["", " DELAY 2", " DEDUP k", " GROUP g", " PREPARED 1h"], |options| {
         let mut net = cluster(2);
         net.must(0, "QBIND t a");
         net.must(0, "QBIND t b");
         let new = net.add_node(3, EngineSettings { maxmemory: 0, ..net.nodes[0].settings.clone() });
-        net.meet(new, 0);
-        assert_eq!(net.say(new, "QBINDINGS t"), "*0");
         let job = net.add_job(new, &format!("ADDJOB t x 0 REPLICATE 1{options}"));
+        net.meet(new, 0);
         net.run(Millis(5000));
         if options.contains("PREPARED") {
             assert_eq!(net.bodies("a"), [""; 0]);

@@ -37,7 +37,7 @@ fn a_chain_ends_with_a_cancelled_job() {
 
 #[test]
 fn only_the_current_token_continues_a_chain() {
-    each(pairs(&["", " GROUP g"], &[0, 1, 2]), |(options, place)| {
+    each(pairs(&["", " GROUP g", " REPLICATE 2", " REPLICATE 1"], &[0, 1, 2]), |(options, place)| {
         let mut net = cluster(3);
         net.must(0, &format!("ADDJOB q 1 0 RETRY 1{options}"));
         let late = net.fetch(0, "FROM q");

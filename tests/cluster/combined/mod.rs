@@ -1,9 +1,13 @@
 //! Features in combination with each other, and with restarts, drains and node failures.
 
 mod admission;
+mod at_most_once;
+mod batches;
 mod chains;
 mod handoff;
+mod joining;
 mod limits;
+mod origin_policies;
 mod origins;
 mod phases;
 mod replay;

@@ -4,11 +4,11 @@ use disque::engine::Control;
 use disque::types::Millis;
 
 use self::Origin::{Batch, Client, CronRun, DeadLetter, FanOut, Move, Replay, StatusCheck, Then, Tick};
-use super::support::{DAY, HOUR, Job, assert_error, cluster, each, pairs};
+use super::support::{DAY, HOUR, Job, assert_error, cluster, each, pairs, values};
 use crate::net::Net;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
+pub(super) enum Origin {
     Client,
     Batch,
     Then,
@@ -21,19 +21,19 @@ enum Origin {
     FanOut,
 }
 
-const ORIGINS: [Origin; 10] =
+pub(super) const ORIGINS: [Origin; 10] =
     [Client, Batch, Then, CronRun, Tick, Move, Replay, DeadLetter, StatusCheck, FanOut];
 
 /// What happens to a job whose destination is at a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AtLimit {
+pub(super) enum AtLimit {
     Refused,
     Waits,
     Accepted,
 }
 
 impl Origin {
-    fn at_limit(self) -> AtLimit {
+    pub(super) fn at_limit(self) -> AtLimit {
         match self {
             Client | Batch | Then | CronRun => AtLimit::Refused,
             Tick | Move | Replay => AtLimit::Waits,
@@ -42,22 +42,22 @@ impl Origin {
     }
 
     /// Whether the options are given for the job itself, and not for the job from which it derives.
-    fn is_direct(self) -> bool {
+    pub(super) fn is_direct(self) -> bool {
         matches!(self, Client | Batch | Then | CronRun | Tick)
     }
 }
 
 /// A job with the body `x` that is about to enter `queue` at node 0.
-struct Arrival {
-    net: Net,
-    queue: &'static str,
+pub(super) struct Arrival {
+    pub(super) net: Net,
+    pub(super) queue: &'static str,
     /// The command that adds it, unless a timer does.
     command: Option<String>,
 }
 
 impl Arrival {
     /// `setup` runs first; in it `%` is the destination.
-    fn new(origin: Origin, nodes: usize, setup: &[&str], options: &str) -> Arrival {
+    pub(super) fn new(origin: Origin, nodes: usize, setup: &[&str], options: &str) -> Arrival {
         let mut net = cluster(nodes);
         let queue = if origin == StatusCheck { "src.check" } else { "dst" };
         setup.iter().for_each(|command| _ = net.must(0, &command.replace('%', queue)));
@@ -99,19 +99,19 @@ impl Arrival {
     }
 
     /// Lets the job arrive, and returns the reply to its command.
-    fn happen(&mut self) -> String {
+    pub(super) fn happen(&mut self) -> String {
         let reply = self.command.as_ref().map(|command| self.net.say(0, command));
         self.net.run(Millis(1500));
         reply.unwrap_or_default()
     }
 
-    fn arrived(&mut self) -> usize {
+    pub(super) fn arrived(&mut self) -> usize {
         self.net.bodies(self.queue).iter().filter(|body| *body == "x").count()
     }
 }
 
 /// Three nodes after the arrival of the job, which must be the only one in its queue.
-fn admitted(origin: Origin, setup: &[&str], options: &str) -> (Net, Job) {
+pub(super) fn admitted(origin: Origin, setup: &[&str], options: &str) -> (Net, Job) {
     let mut arrival = Arrival::new(origin, 3, setup, options);
     let reply = arrival.happen();
     assert!(!reply.starts_with('-'), "{reply}");
@@ -291,7 +291,9 @@ fn the_retry_policies_apply_to_every_origin() {
 #[test]
 fn options_apply_to_the_job_and_to_those_derived_jobs_that_inherit_them() {
     // The option, the field of SHOW with its value, and the derived jobs that have it too.
-    let options: [(&str, &str, &str, &[Origin]); 7] = [
+    let options: [(&str, &str, &str, &[Origin]); 9] = [
+        ("MAXDELIVERIES 1", "max-deliveries", "1", &[Move, DeadLetter, FanOut]),
+        ("BACKOFF 7s..9s", "backoff", "7s..9s", &[Move, DeadLetter, FanOut]),
         ("ATTR color blue", "color", "blue", &[Move, Replay, DeadLetter, StatusCheck, FanOut]),
         ("PRIORITY 5", "priority", "5", &[Move, Replay, DeadLetter, FanOut]),
         ("GROUP g", "group", "g", &[Move, Replay, DeadLetter, FanOut]),
@@ -306,9 +308,13 @@ fn options_apply_to_the_job_and_to_those_derived_jobs_that_inherit_them() {
         }
         let (mut net, job) = admitted(origin, &[], option);
         for place in 0..3 {
-            let shown = net.field_of(place, &format!("SHOW {}", job.id), name);
+            let shown = values(&net.say(place, &format!("SHOW {}", job.id)));
             let has_it = origin.is_direct() || heirs.contains(&origin);
-            assert_eq!(shown.as_deref() == Some(value), has_it, "node {place} shows {shown:?}");
+            assert_eq!(
+                shown.windows(2).any(|pair| pair == [name, value]),
+                has_it,
+                "node {place} shows {shown:?}"
+            );
         }
     });
 }

@@ -111,6 +111,7 @@ fn replayed_moved_and_redriven_jobs_keep_their_group_and_order() {
         (Some("ACKJOB %"), "REPLAY q INTO out"),
         (Some("ACKJOB %"), "REPLAY q INTO t"),
         (Some("NACK % DEAD"), "MOVE q.dead out"),
+        (Some("NACK % DEAD"), "MOVE q.dead out WHERE r=eu"),
         (None, "MOVE q out"),
         (None, "MOVE q t"),
     ];
@@ -119,8 +120,8 @@ fn replayed_moved_and_redriven_jobs_keep_their_group_and_order() {
         net.must(0, "QCONF SET q keep 1h keep-body yes");
         net.must(0, "QBIND t out");
         for number in 1..=3 {
-            let place = if command.contains(".dead") { nodes - 1 } else { number % nodes };
-            net.must(place, &format!("ADDJOB q {number} 0 GROUP g"));
+            let place = number % nodes;
+            net.must(place, &format!("ADDJOB q {number} 0 GROUP g ATTR r eu"));
             if let Some(worker) = worker {
                 let job = net.fetch(place, "FROM q");
                 net.must(job.place, &worker.replace('%', &job.id));

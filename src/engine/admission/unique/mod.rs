@@ -28,7 +28,7 @@ use crate::engine::runtime::event::Lifecycle;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEY, PREPARED, TOKEN, WINDOW};
-use crate::types::{BodyArg, JobId, KeyMark, NodeSet, UnixMillis};
+use crate::types::{JobId, KeyMark, NodeSet, UnixMillis};
 use resolve::{answer_key, check_predecessor};
 
 /// Nodes that cannot talk to each other make the same job of a key within so long.
@@ -224,21 +224,7 @@ impl Searches {
         }
         let deadline = copy::replication_deadline(store, job.timeout);
         let name = unique.key.clone();
-        let body = BodyArg::Kept(job.body.into_body());
-        let job = AddJob {
-            queue: b"",
-            body,
-            timeout: job.timeout,
-            replicate: job.replicate,
-            ttl: job.ttl,
-            retry: job.retry,
-            delay: job.delay,
-            at: job.at,
-            maxlen: job.maxlen,
-            replication: job.replication,
-            extras: job.extras,
-        };
-        let addition = Addition { job, unique, deadline, token };
+        let addition = Addition { job: job.without_queue(), unique, deadline, token };
         if let Err(why) = check_predecessor(store, &addition, false) {
             return answer_key(client, Reply::Refused(why), out);
         }

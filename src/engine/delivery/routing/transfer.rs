@@ -9,7 +9,8 @@ use crate::bus::{Features, MAX_JOBS, Message, Notice};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::request::states::JobState;
 use crate::engine::delivery::Delivery;
-use crate::engine::replication::{Replicator, ack, cancel, copy};
+use crate::engine::replication::{Replicator, ack, arbitration, cancel, copy, release};
+use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::{Job, JobFlags};
@@ -17,7 +18,7 @@ use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::pause_left;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::discipline::Taker;
-use crate::types::{ExpBackoff, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{ExpBackoff, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// How many are asked of everybody: the point is to find out who has any.
 const WANTED_OF_ALL: u32 = 1;
@@ -228,8 +229,8 @@ impl Delivery {
             return;
         }
         let mark = out.images_mark();
-        let (ids, images) = store.deliver_to_node(name, to, count, out);
-        let (now, went) = (store.rt.now, (ids.len() + images) as u64);
+        let (ids, images, went) = store.deliver_to_node(name, to, count, out);
+        let (now, went) = (store.rt.now, went as u64);
         store.queues.open(name, now).traffic_mut(now).demand.moved.went += went;
         self.routing.totals.went += went;
         if !ids.is_empty() {
@@ -294,6 +295,23 @@ impl Delivery {
         }
         if !lacking.is_empty() && store.nodes.those_with(Features::SKIPS).contains(sender) {
             store.nodes.send(sender, Outgoing::Other(Box::new(Message::LackJobs { jobs: lacking })), out);
+        }
+    }
+
+    /// Another node has given up an at-most-once job, of which this node keeps a reserved replica.
+    pub(crate) fn job_released(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        delay: Millis,
+        out: &mut Effects,
+    ) {
+        let Some(index) = release::take_release(store, sender, id, out) else { return };
+        if delay == Millis(0) && !store.stands_apart(index) {
+            self.queue_import(store, sender, index, out);
+        } else {
+            arbitration::enqueue_message(store, sender, id, Span32::new(delay), out);
         }
     }
 
@@ -382,6 +400,9 @@ impl Delivery {
             return false;
         }
         let (name, created) = (store.jobs[index].queue, store.jobs[index].ctime.millis());
+        if !store.policy(name).bindings.is_empty() {
+            store.emit(Event::ImportedIntoTopic(store.jobs[index].id));
+        }
         let now = store.rt.now;
         let traffic = store.queues.open(name, now).traffic_mut(now);
         traffic.add_provider(sender, now);

@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 
 use super::moving::{MOST_TASKS, TICK};
-use crate::bus::Message;
+use crate::bus::{Extension, Message};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::phase::Phase;
-use crate::types::{Ctime, Filter, JobId, Millis, NodeId, NodeIndex, UnixMillis};
+use crate::types::{Ctime, Filter, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// The pause between two pieces.
 pub(crate) const SEARCH_PAUSE: Millis = Millis(1);
@@ -45,6 +45,11 @@ impl Matches {
     /// Begins another search, and returns the message that makes the other nodes search too.
     pub(super) fn begin_again(&mut self, queue: &[u8]) -> Message<'static> {
         self.scan = JobScan::START;
+        self.request(queue)
+    }
+
+    /// The message that makes the other nodes search.
+    pub(super) fn request(&self, queue: &[u8]) -> Message<'static> {
         matches_request(queue, self.filter.as_ref())
     }
 
@@ -132,11 +137,15 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
     let jobs: Vec<JobIndex> = std::iter::from_fn(|| shipment.matches.next(&store.jobs)).take(BATCH).collect();
     if jobs.is_empty() {
         shipment.next_at = store.rt.now + SEARCH_PAUSE;
+        if !shipment.matches.is_searching() {
+            let end = Extension::Shipped(shipment.queue.to_vec().into());
+            store.send_extension(NodeSet::only(to), JobId::from_bytes([0; 24]), &end, out);
+        }
         return shipment.matches.is_searching();
     }
     let mark = out.images_mark();
-    jobs.into_iter().for_each(|job| store.deliver_out_of_turn(job, to, out));
+    let sent = jobs.into_iter().filter(|job| store.deliver_out_of_turn(*job, to, out)).count();
     let images = out.images_since(mark);
     shipment.next_at = store.rt.now + TICK;
-    store.nodes.send(to, Outgoing::YourJobs { images }, out)
+    sent == 0 || store.nodes.send(to, Outgoing::YourJobs { images }, out)
 }

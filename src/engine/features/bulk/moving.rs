@@ -5,9 +5,12 @@
 //! repeated. Only jobs that existed at the start are moved: a redriven job that fails again stays a dead letter.
 //!
 //! With a filter each node looks through its jobs (`matches.rs`), and the other nodes send only the jobs that match.
+//!
+//! Dead letters belong to no group, so nothing tells which ones must go first. Before it moves one whose job had a group,
+//! the node therefore collects those of all other nodes, and then moves them oldest first.
 
 use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
-use crate::bus::{MAX_JOBS, Message};
+use crate::bus::{Features, MAX_JOBS, Message};
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::Effects;
@@ -19,8 +22,10 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
 use crate::engine::store::outcomes::successor_of;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, LAST_ERROR};
-use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, Millis, Span32, UnixMillis};
+use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, GROUP, LAST_ERROR};
+use crate::types::{
+    Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
+};
 
 /// Jobs per second without RATE.
 const DEFAULT_RATE: u64 = 10_000;
@@ -74,6 +79,15 @@ struct Task {
     is_running: bool,
     next_at: UnixMillis,
     last_job_at: UnixMillis,
+    collection: Collection,
+}
+
+/// How far a MOVE has come with collecting the dead letters of the other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Collection {
+    NotNeededYet,
+    Awaits { nodes: NodeSet, ask_at: UnixMillis },
+    Done,
 }
 
 impl Moves {
@@ -115,6 +129,7 @@ impl Moves {
                     is_running: true,
                     next_at: store.rt.now,
                     last_job_at: store.rt.now,
+                    collection: Collection::NotNeededYet,
                 });
                 self.continue_moves(store, replicator, out);
                 store.rt.work_by(store.rt.now);
@@ -138,6 +153,17 @@ impl Moves {
         let rows = [("state", state.to_owned()), ("moved", (task.moved - in_transit).to_string())];
         let rows = rows.into_iter().chain(refusal.map(|why| ("waiting", why.reason().to_owned())));
         Reply::Words(rows.map(|(name, value)| vec![name.into(), value.into()]).collect())
+    }
+
+    /// A node has sent all jobs of a queue that this node asked for.
+    pub(crate) fn shipment_ended(&mut self, store: &mut Store, sender: NodeIndex, queue: &[u8]) {
+        for task in self.tasks.iter_mut().filter(|task| task.is_running && *task.from == *queue) {
+            if let Collection::Awaits { nodes, .. } = &mut task.collection {
+                nodes.remove(sender);
+                task.next_at = store.rt.now;
+                store.rt.work_by(store.rt.now);
+            }
+        }
     }
 
     /// Moves the jobs whose turn it is.
@@ -168,6 +194,9 @@ fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
     task.next_at = store.rt.now + ASK_EVERY;
     task.in_transit.retain(|id| is_replicating(store, id));
     for _ in 0..LARGEST_BATCH {
+        if is_collecting(store, task, out) {
+            return;
+        }
         if task.next_job_at > now {
             task.next_at = UnixMillis(task.next_job_at.div_ceil(NANOS_PER_MS)).max(store.rt.now + TICK);
             return;
@@ -182,6 +211,12 @@ fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
         let (order, successor) =
             (store.jobs[job].order(), successor_of(&store.jobs[job].id, Derivation::Move));
         task.last_job_at = store.rt.now;
+        if task.collection == Collection::NotNeededYet
+            && is_letter_of_group(store.jobs.extras(&store.jobs[job]))
+        {
+            task.collection = Collection::Awaits { nodes: store.nodes.members(), ask_at: store.rt.now };
+            continue;
+        }
         task.refusal = move_job(store, replicator, job, &to, out).err();
         if task.refusal.is_some() {
             return task.matches.iter_mut().for_each(|matches| matches.put_back(order));
@@ -195,6 +230,32 @@ fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
         }
     }
     task.next_at = store.rt.now + Millis(1);
+}
+
+fn is_letter_of_group(extras: &Extras<'_>) -> bool {
+    extras.get(DEAD_LETTER).is_some() && extras.get(GROUP).is_some()
+}
+
+/// Whether other nodes have yet to send their dead letters. Those that are down, or of an older version, are not waited for.
+fn is_collecting(store: &mut Store, task: &mut Task, out: &mut Effects) -> bool {
+    let Collection::Awaits { nodes, ask_at } = &mut task.collection else { return false };
+    let able = store.nodes.responsive().intersection(store.nodes.those_with(Features::EXTENSIONS));
+    *nodes = nodes.intersection(able).intersection(store.nodes.reachable());
+    task.last_job_at = store.rt.now;
+    if nodes.is_empty() {
+        task.collection = Collection::Done;
+        task.matches.iter_mut().for_each(|matches| _ = matches.begin_again(&task.from));
+        return false;
+    }
+    if *ask_at <= store.rt.now {
+        *ask_at = store.rt.now + SEARCH_EVERY;
+        let request = task
+            .matches
+            .as_ref()
+            .map_or_else(|| matches_request(&task.from, None), |matches| matches.request(&task.from));
+        store.nodes.send_all(*nodes, &request, out);
+    }
+    true
 }
 
 /// The first job that waits in the queue and may go now, and where to.

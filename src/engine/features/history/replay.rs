@@ -12,12 +12,12 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::{ReadKept, ReplayJobs};
-use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Replication, Unique};
+use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Unique};
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
 use crate::engine::store::retained::{AGAIN, KeptJob};
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
-use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, Millis, Span32, UnixMillis};
+use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, Millis, UnixMillis};
 
 /// How many jobs are read and added at a time.
 const PAGE: u32 = 500;
@@ -121,19 +121,7 @@ impl Task {
         }
         let word = if self.into == self.queue { AGAIN } else { b"replay " };
         let key = [word, &self.name, b" ", &id.text()].concat().into();
-        let job = AddJob {
-            queue: &self.into,
-            body: BodyArg::Owned(kept.body.to_vec()),
-            timeout: Millis(0),
-            replicate: None,
-            ttl: None,
-            retry: None,
-            delay: Span32::ZERO,
-            at: None,
-            maxlen: None,
-            replication: Replication::Sync,
-            extras,
-        };
+        let job = AddJob::plain(&self.into, BodyArg::Owned(kept.body.to_vec()), extras);
         let once_added = Some(OnceAdded::Replayed { task: self.number << LANE_BITS | lane as u64 });
         Some(AddUnique {
             job,

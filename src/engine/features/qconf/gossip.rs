@@ -27,13 +27,18 @@ pub(crate) fn compare_policies(store: &mut Store, node: NodeIndex, out: &mut Eff
     store.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
 }
 
+/// Makes a node send the values in which it differs from this one.
+pub(crate) fn ask_for_policies(store: &mut Store, node: NodeIndex, out: &mut Effects) {
+    let digests = own_digests(store).to_vec();
+    store.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
+}
+
 /// POLICYDIGESTS: another node tells what it knows, in one number or in one for each part.
 pub(crate) fn policy_digests(store: &mut Store, sender: NodeIndex, theirs: &[u64], out: &mut Effects) {
     let ours = own_digests(store);
     if let [all] = theirs {
         if *all != sum(&ours) {
-            let digests = ours.to_vec();
-            store.nodes.send(sender, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
+            ask_for_policies(store, sender, out);
         }
         return;
     }

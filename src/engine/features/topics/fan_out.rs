@@ -9,7 +9,7 @@
 //! does the same a moment later, and both have made the same jobs. That moment is short, since nodes remember only for a
 //! minute which jobs are over.
 //!
-//! A node may accept a job before it has heard of a binding: it has just joined, or was cut off. When it learns of the
+//! A node may accept a job before it has heard of a binding: it was cut off, or alone. When it learns of the
 //! binding, it hands each such job off to the same queue, and the successor fans out.
 
 use std::collections::BTreeMap;
@@ -18,9 +18,10 @@ use std::sync::Arc;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::Effects;
-use crate::engine::api::request::{AddJob, Replication};
+use crate::engine::api::request::AddJob;
 use crate::engine::features::bulk::moving;
 use crate::engine::replication::Replicator;
+use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
@@ -151,17 +152,9 @@ fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) 
         }
         let ttl = ttls.get(queue).and_then(|ttl| span(ttl)).map_or(left, Span32::millis);
         let job = AddJob {
-            queue,
-            body: BodyArg::Kept(body.clone()),
-            timeout: Millis(0),
-            replicate: None,
             ttl: Some(ttl),
             retry: span(retry),
-            delay: Span32::ZERO,
-            at: None,
-            maxlen: None,
-            replication: Replication::Sync,
-            extras: extras.clone(),
+            ..AddJob::plain(queue, BodyArg::Kept(body.clone()), extras.clone())
         };
         let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(job) };
         let child = admit::admit(store, replicator, spec, Origin::FanOut)
@@ -185,6 +178,18 @@ pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
             let (bound, created) = (UnixMillis(stamp.clock.0 >> 16), job.ctime.millis());
             created > bound || (created == bound && !job.id.is_from(&stamp.node))
         })
+}
+
+/// A job has come from a node that may not know that its queue is a topic.
+pub(crate) fn check_import(store: &mut Store, replicator: &mut Replicator, id: &JobId, out: &mut Effects) {
+    let missed = |index: &JobIndex| {
+        store.jobs[*index].phase == Phase::Queued && has_missed_binding(store, &store.jobs[*index])
+    };
+    if let Some(index) = store.jobs.find(id).filter(missed)
+        && !enter_topic_again(store, replicator, index, out)
+    {
+        store.emit(Event::BindingLearned);
+    }
 }
 
 /// Hands a job that missed a binding off to its own queue. False if that is refused for now.

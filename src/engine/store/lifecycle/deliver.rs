@@ -7,15 +7,21 @@
 
 use super::Cause;
 use super::due::Due;
-use crate::bus::Counts;
+use crate::bus::{Counts, Features};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::HandedJob;
+use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::discipline::Taker;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
+
+/// How long an at-most-once job waits for the node that it is handed to.
+const RESERVATION_TIMEOUT: Millis = Millis(2000);
+/// How many at-most-once jobs one fetch sets aside while the disk fails.
+const MOST_SUSPENDED_AT_ONCE: usize = 1000;
 
 impl Store {
     /// Adds the next job of a queue that exists to the rows of a worker's reply. False if none may go. Without a `lease` the
@@ -28,41 +34,68 @@ impl Store {
     }
 
     /// Hands up to `count` jobs of a queue to another node. Returns the IDs of the first jobs, as long as that node has
-    /// their copies, and the number of the jobs behind them, which go to the images of `out`.
+    /// their copies, the number of the jobs that go to the images of `out`, and the number of all.
     pub(crate) fn deliver_to_node(
         &mut self,
         queue: QueueId,
         to: NodeIndex,
         count: usize,
         out: &mut Effects,
-    ) -> (Vec<JobId>, usize) {
+    ) -> (Vec<JobId>, usize, usize) {
         let takes_ids = self.coordinators.side().contains(to);
-        let (mut ids, mut images) = (Vec::new(), 0);
-        while ids.len() + images < count
+        let (mut ids, mut images, mut all) = (Vec::new(), 0, 0);
+        while all < count
             && let Some(index) = self.claim(queue, Taker::Node)
         {
             let job = &self.jobs[index];
+            all += 1;
             if takes_ids && images == 0 && job.is_known_in_full_at(to) {
                 ids.push(job.id);
                 self.set_state(index, Phase::Standby);
                 self.watch_from_afar(index);
             } else {
-                images += 1;
-                self.hand_to_node(index, to, out);
+                images += usize::from(self.hand_to_node(index, to, out));
             }
         }
-        (ids, images)
+        (ids, images, all)
     }
 
-    /// Hands a job that waits to another node, whatever its place in its queue.
-    pub(crate) fn deliver_out_of_turn(&mut self, job: JobIndex, to: NodeIndex, out: &mut Effects) {
+    /// Hands a job that waits to another node, whatever its place in its queue. True if it went to the images of `out`.
+    pub(crate) fn deliver_out_of_turn(&mut self, job: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
         self.take_out_of_queue(job);
-        self.hand_to_node(job, to, out);
+        !self.suspend_if_unrecordable(job) && self.hand_to_node(job, to, out)
     }
 
     /// Takes the next job out of its queue.
     #[inline]
     fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+        if self.disk_fails { self.claim_recordable(name, taker) } else { self.claim_any(name, taker) }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn claim_recordable(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+        for _ in 0..MOST_SUSPENDED_AT_ONCE {
+            let job = self.claim_any(name, taker)?;
+            if !self.suspend_if_unrecordable(job) {
+                return Some(job);
+            }
+        }
+        None
+    }
+
+    /// An at-most-once job that has left its queue waits while the disk fails: a restart would not know of its delivery.
+    fn suspend_if_unrecordable(&mut self, index: JobIndex) -> bool {
+        let waits = self.disk_fails && self.jobs[index].is_at_most_once();
+        if waits {
+            self.set_state(index, Phase::Standby);
+            self.suspend(index, Cause::Released);
+        }
+        waits
+    }
+
+    #[inline(always)]
+    fn claim_any(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         let queue = self.queues.queue_mut(name)?;
         let job = queue.take_next(&mut self.jobs, self.rt.now, taker)?;
         if queue.is_empty() {
@@ -110,15 +143,26 @@ impl Store {
     }
 
     /// The job will be in the other node's queue. This node's copy only takes care that it is not forgotten; of an
-    /// at-most-once job there must be no copy.
-    fn hand_to_node(&mut self, index: JobIndex, node: NodeIndex, out: &mut Effects) {
+    /// at-most-once job there must be no copy. True if the job went to the images of `out`.
+    fn hand_to_node(&mut self, index: JobIndex, node: NodeIndex, out: &mut Effects) -> bool {
         self.set_state(index, Phase::Standby);
         self.add_holders(index, NodeSet::only(node));
-        self.image_of(index, Span32::ZERO, out);
-        if self.jobs[index].is_at_most_once() {
-            return self.drop_record(index);
+        let is_at_most_once = self.jobs[index].is_at_most_once();
+        if is_at_most_once && self.nodes.those_with(Features::EXTENSIONS).contains(node) {
+            // It goes in two phases, and is queued here again if the first one fails.
+            self.set_due(index, Due::In(RESERVATION_TIMEOUT));
+            self.jobs[index].flags.remove(JobFlags::ANNOUNCED);
+            self.jobs[index].flags.insert(JobFlags::HANDED_ON);
+            self.emit(Event::ReservationWanted { job: self.jobs[index].id, node });
+            return false;
         }
-        self.watch_from_afar(index);
+        self.image_of(index, Span32::ZERO, out);
+        if is_at_most_once {
+            self.drop_record(index);
+        } else {
+            self.watch_from_afar(index);
+        }
+        true
     }
 
     /// Another node queues the job now. This node queues it again if it hears nothing more of it.

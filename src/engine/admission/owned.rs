@@ -1,0 +1,60 @@
+//! Requests to add jobs that outlive the step in which they came, and so own what they had borrowed from the read buffer.
+
+use crate::engine::api::request::{AddJob, AddJobs, AddUnique, Request, Unique};
+use crate::types::{BodyArg, Millis};
+
+/// ADDJOB in any form, or ADDJOBS.
+#[derive(Debug)]
+pub(crate) struct OwnedAdd {
+    queue: Box<[u8]>,
+    /// Without the name of its queue.
+    job: AddJob<'static>,
+    form: Form,
+}
+
+#[derive(Debug)]
+enum Form {
+    Plain,
+    Unique(Unique),
+    Batch(Vec<BodyArg<'static>>),
+}
+
+impl OwnedAdd {
+    pub(crate) fn plain(job: AddJob<'_>) -> OwnedAdd {
+        OwnedAdd { queue: job.queue.into(), job: job.without_queue(), form: Form::Plain }
+    }
+
+    pub(crate) fn unique(AddUnique { job, unique }: AddUnique<'_>) -> OwnedAdd {
+        OwnedAdd { form: Form::Unique(unique), ..OwnedAdd::plain(job) }
+    }
+
+    pub(crate) fn batch(AddJobs { model, bodies }: AddJobs<'_>) -> OwnedAdd {
+        let bodies = bodies.into_iter().map(|body| BodyArg::Kept(body.into_body())).collect();
+        OwnedAdd { form: Form::Batch(bodies), ..OwnedAdd::plain(model) }
+    }
+
+    pub(crate) fn job_mut(&mut self) -> &mut AddJob<'static> {
+        &mut self.job
+    }
+
+    /// The producer's timeout; zero if it has none.
+    pub(crate) fn timeout(&self) -> Millis {
+        self.job.timeout
+    }
+
+    /// What it counts for in the memory account.
+    pub(crate) fn bytes(&self) -> usize {
+        let bodies = if let Form::Batch(bodies) = &self.form { &bodies[..] } else { &[] };
+        size_of::<OwnedAdd>() + self.job.body.len() + bodies.iter().map(|body| body.len()).sum::<usize>()
+    }
+
+    /// Calls `run` with the request as it came.
+    pub(crate) fn run(self, run: impl FnOnce(Request<'_>)) {
+        let job = AddJob { queue: &self.queue, ..self.job };
+        run(match self.form {
+            Form::Plain => Request::AddJob(job),
+            Form::Unique(unique) => Request::AddUnique(Box::new(AddUnique { job, unique })),
+            Form::Batch(bodies) => Request::AddJobs(Box::new(AddJobs { model: job, bodies })),
+        });
+    }
+}

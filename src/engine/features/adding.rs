@@ -1,0 +1,56 @@
+//! Requests that add jobs, and what they may have to wait for before admission.
+
+use super::FeatureSet;
+use crate::engine::admission::add;
+use crate::engine::admission::owned::OwnedAdd;
+use crate::engine::admission::unique::Searches;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::request::Request;
+use crate::engine::replication::Replicator;
+use crate::engine::store::Store;
+
+impl FeatureSet {
+    /// ADDJOB in any form, THEN and ADDJOBS.
+    pub(crate) fn add(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        client: ClientId,
+        request: Request<'_>,
+        out: &mut Effects,
+    ) {
+        let waits = self.joining.is_waiting();
+        match request {
+            Request::AddJob(job) if waits => self.joining.hold(store, client, OwnedAdd::plain(job)),
+            Request::AddJobs(jobs) if waits => self.joining.hold(store, client, OwnedAdd::batch(*jobs)),
+            Request::AddUnique(job) if waits => self.joining.hold(store, client, OwnedAdd::unique(*job)),
+            Request::AddJob(job) => add::add_job(store, replicator, client, job, out),
+            Request::AddJobs(jobs) => add::add_jobs(store, replicator, client, *jobs, out),
+            Request::AddUnique(job) => {
+                if let Some(job) = self.forwards.verify_token(store, client, *job, out) {
+                    searches.add_unique(store, replicator, Some(client), job, out);
+                }
+            }
+            _ => unreachable!("the caller has handled the others"),
+        }
+    }
+
+    /// Runs the THEN requests whose tokens the holders have been asked about.
+    pub(crate) fn continue_chains(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        out: &mut Effects,
+    ) {
+        for (client, request) in self.forwards.take_verified() {
+            request.run(|request| {
+                if let Request::AddUnique(job) = request {
+                    searches.add_unique(store, replicator, client, *job, out);
+                }
+            });
+        }
+    }
+}

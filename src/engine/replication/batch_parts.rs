@@ -1,0 +1,185 @@
+//! What keeps a batch whole on the other holders when it does not travel in one message, or is withdrawn.
+//!
+//! Each replica then names its batch. A holder collects the parts, and keeps and confirms all of them or none.
+//!
+//! A refused batch is withdrawn in one message, and leaves no tombstones. A holder that has not begun to deliver it drops
+//! all of it; one that has, or never hears of the withdrawal, delivers all of it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::Replicator;
+use super::copy::Confirm;
+use crate::bus::{Extension, Features, Message};
+use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::PART_OF;
+use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How long an incomplete batch is kept after its last part, and a withdrawal for holders that were out of reach.
+const KEPT_FOR: Millis = Millis(60_000);
+const MOST_WITHDRAWALS: usize = 100;
+
+/// Incomplete batches of other nodes, and the withdrawn batches of this one.
+#[derive(Debug, Default)]
+pub(crate) struct BatchParts {
+    /// By the ID of the batch's first job.
+    incomplete: BTreeMap<JobId, Parts>,
+    withdrawn: VecDeque<Withdrawal>,
+}
+
+#[derive(Debug, Default)]
+struct Parts {
+    images: BTreeMap<JobId, JobImage<'static>>,
+    bytes: usize,
+    until: UnixMillis,
+}
+
+#[derive(Debug)]
+struct Withdrawal {
+    message: Message<'static>,
+    holders: NodeSet,
+    until: UnixMillis,
+}
+
+impl BatchParts {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        let withdrawn = self.withdrawn.front().map(|withdrawal| withdrawal.until);
+        self.incomplete.values().map(|parts| parts.until).chain(withdrawn).min()
+    }
+
+    pub(super) fn expire(&mut self, store: &mut Store) {
+        let now = store.rt.now;
+        self.incomplete.retain(|_, parts| {
+            store.memory.waiters -= if parts.until > now { 0 } else { parts.bytes };
+            parts.until > now
+        });
+        while self.withdrawn.pop_front_if(|withdrawal| withdrawal.until <= now).is_some() {}
+    }
+
+    /// Asks the holders to drop a batch.
+    pub(super) fn withdraw(
+        &mut self,
+        store: &mut Store,
+        jobs: &[JobId],
+        holders: NodeSet,
+        out: &mut Effects,
+    ) {
+        let [first, others @ ..] = jobs else { return };
+        let message = Extension::Withdrawn(others.to_vec()).to_message(*first);
+        store.nodes.send_all(
+            holders.intersection(store.nodes.those_with(Features::EXTENSIONS)),
+            &message,
+            out,
+        );
+        if self.withdrawn.len() == MOST_WITHDRAWALS {
+            self.withdrawn.pop_front();
+        }
+        let until = store.rt.now + KEPT_FOR;
+        self.withdrawn.push_back(Withdrawal { message, holders, until });
+        store.rt.work_by(until);
+    }
+
+    /// A node answers on a new link, and may have missed withdrawals.
+    pub(super) fn repeat_withdrawals(&self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
+        let to = NodeSet::only(node).intersection(store.nodes.those_with(Features::EXTENSIONS));
+        for withdrawal in &self.withdrawn {
+            store.nodes.send_all(withdrawal.holders.intersection(to), &withdrawal.message, out);
+        }
+    }
+}
+
+/// Makes the jobs of a batch name it, before they travel one by one. Older versions would keep the mark without its meaning.
+pub(super) fn mark(store: &mut Store, jobs: &[JobIndex]) {
+    if part_of(store.jobs.extras(&store.jobs[jobs[0]])).is_none() && all_keep_batches_whole(store) {
+        let value = [&store.jobs[jobs[0]].id.bytes()[..], &(jobs.len() as u32).to_le_bytes()].concat();
+        jobs.iter().for_each(|index| store.jobs.set_extra(*index, PART_OF, &value));
+    }
+}
+
+pub(super) fn unmark(store: &mut Store, index: JobIndex) {
+    if part_of(store.jobs.extras(&store.jobs[index])).is_some() {
+        let mut extras = store.jobs.extras(&store.jobs[index]).clone();
+        extras.remove(PART_OF);
+        store.jobs.set_extras(index, extras);
+    }
+}
+
+pub(super) fn all_keep_batches_whole(store: &Store) -> bool {
+    store.nodes.those_known_without(Features::EXTENSIONS).is_empty()
+}
+
+/// The first job of the batch that these extras name, and its size.
+#[inline]
+pub(super) fn part_of(extras: &Extras<'_>) -> Option<(JobId, usize)> {
+    let (id, len) = extras.get(PART_OF)?.split_first_chunk()?;
+    Some((JobId::from_bytes(*id), u32::from_le_bytes(len.try_into().ok()?) as usize))
+}
+
+/// The nodes that the first job of this job's batch has chosen, unless it is that job or belongs to no batch.
+#[inline]
+pub(super) fn holders_of_first(store: &Store, index: JobIndex) -> Option<NodeSet> {
+    let (first, _) = part_of(store.jobs.extras(&store.jobs[index]))?;
+    store.jobs.find(&first).filter(|first| *first != index).map(|first| store.jobs[first].holders())
+}
+
+impl Replicator {
+    /// A replica has come that names its batch.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn take_part(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        image: &JobImage<'_>,
+        confirm: Confirm,
+        out: &mut Effects,
+    ) {
+        let Some((first, len)) = part_of(&image.extras) else { return };
+        let mut image = image.to_static();
+        image.extras.remove(PART_OF);
+        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), store.rt.now + KEPT_FOR);
+        let parts = self.batch_parts.incomplete.entry(first).or_default();
+        parts.until = until;
+        store.rt.work_by(until);
+        if parts.images.insert(image.id, image).is_none() {
+            parts.bytes += bytes;
+            store.memory.waiters += bytes;
+        }
+        if parts.images.len() < len {
+            return;
+        }
+        let parts = self.batch_parts.incomplete.remove(&first).expect("it was just found");
+        store.memory.waiters -= parts.bytes;
+        let mut images: Vec<JobImage<'_>> = parts.images.into_values().collect();
+        images.sort_by_key(|image| image.ctime);
+        let jobs = images.iter().map(|image| image.id).collect();
+        for image in images {
+            let name = store.queues.find(&image.queue);
+            self.take_replica(store, sender, image, name, Confirm::No, out);
+        }
+        store.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
+        if confirm != Confirm::No {
+            store.nodes.send(sender, Outgoing::Other(Box::new(Message::GotJobs { jobs })), out);
+        }
+    }
+
+    /// The node that added these jobs together has refused them.
+    pub(crate) fn batch_withdrawn(&mut self, store: &mut Store, first: JobId, others: &[JobId]) {
+        if let Some(parts) = self.batch_parts.incomplete.remove(&first) {
+            store.memory.waiters -= parts.bytes;
+        }
+        let untouched = |id: &JobId| {
+            store.jobs.find(id).filter(|index| {
+                let job = &store.jobs[*index];
+                (job.phase == Phase::Standby || job.phase.is_parked())
+                    && !job.flags.contains(JobFlags::DELIVERED)
+                    && (job.phase == Phase::Prepared || (job.nacks, job.additional_deliveries) == (0, 0))
+            })
+        };
+        let jobs: Option<Vec<JobIndex>> = std::iter::once(&first).chain(others).map(untouched).collect();
+        jobs.into_iter().flatten().for_each(|index| store.drop_record(index));
+    }
+}

@@ -1,0 +1,101 @@
+//! A node that has just joined or restarted adds no job before it knows the members and the policies.
+
+use disque::bus::Message;
+use disque::types::Millis;
+
+use super::support::{assert_error, cluster, each, pairs};
+use crate::net::{Net, Place};
+
+#[derive(Clone, Copy, Debug)]
+enum Arrival {
+    Joins,
+    Restarts,
+}
+
+const ARRIVALS: [Arrival; 2] = [Arrival::Joins, Arrival::Restarts];
+
+/// Five nodes, of which the last has been there for no time at all, and has missed this command.
+fn newcomer(arrival: Arrival, missed: &str) -> (Net, Place) {
+    let mut net = cluster(if let Arrival::Joins = arrival { 4 } else { 5 });
+    if let Arrival::Restarts = arrival {
+        net.kill(4);
+    }
+    net.must(0, missed);
+    let place = match arrival {
+        Arrival::Joins => {
+            let place = net.add_node(5, net.nodes[0].settings.clone());
+            net.meet(place, 0);
+            place
+        }
+        Arrival::Restarts => net.restart_from_file(4),
+    };
+    (net, place)
+}
+
+#[test]
+fn a_pause_applies_to_the_first_job() {
+    let commands = [
+        "ADDJOB q x 0 REPLICATE 1",
+        "ADDJOB q x 0 ASYNC",
+        "ADDJOB q x 0 REPLICATE 1 DEDUP k",
+        "ADDJOBS q 0 REPLICATE 1 BODIES x y",
+    ];
+    each(pairs(&ARRIVALS, &commands), |(arrival, command)| {
+        let (mut net, place) = newcomer(arrival, "QCONF SET q pause in");
+        assert_error(&net.say(place, command), "PAUSED");
+    });
+}
+
+#[test]
+fn the_first_job_for_a_topic_never_waits_in_it() {
+    each(ARRIVALS, |arrival| {
+        let (mut net, place) = newcomer(arrival, "QBIND t a");
+        let worker = net.tell(0, "GETJOB FROM t");
+        net.add_job(place, "ADDJOB t x 0 REPLICATE 1");
+        assert_eq!(["t", "a"].map(|queue| net.bodies(queue).len()), [0, 1]);
+        assert_eq!(net.await_answer(0, worker, Millis(3000)), None);
+    });
+}
+
+#[test]
+fn the_first_job_of_a_new_member_gets_three_replicas_and_its_key_is_looked_for_everywhere() {
+    let (mut net, place) = newcomer(Arrival::Joins, "ADDJOB q x 0 DEDUP k REPLICATE 1");
+    let (plain, keyed) = (net.tell(place, "ADDJOB p x 0"), net.tell(place, "ADDJOB q y 0 DEDUP k"));
+    let [plain, keyed] =
+        [plain, keyed].map(|client| net.await_answer(place, client, Millis(500)).expect("a reply"));
+    assert_eq!(net.holders(&plain[1..]), 3);
+    assert_eq!(net.only_job("q").id, keyed[1..]);
+}
+
+#[test]
+fn held_jobs_keep_their_order_and_their_timeouts_while_the_peers_are_silent() {
+    let mut net = cluster(3);
+    net.kill(0);
+    net.lose = Some(Box::new(|_, _, message| matches!(message, Message::Kept { .. })));
+    let place = net.restart_from_file(0);
+    let clients =
+        ["1 0", "2 0", "3 200", "4 5000"].map(|job| net.tell(place, &format!("ADDJOB q {job} REPLICATE 1")));
+    net.hang_up(place, clients[1]);
+    assert_error(&net.await_answer(place, clients[2], Millis(220)).expect("a reply"), "NOREPL");
+    assert!(net.await_answer(place, clients[3], Millis(1000)).is_some_and(|id| id.starts_with("+D-")));
+    assert_eq!(net.bodies("q"), ["1", "4"]);
+}
+
+#[test]
+fn a_node_that_can_connect_to_nobody_does_not_wait() {
+    let mut net = cluster(3);
+    (0..3).for_each(|place| net.kill(place));
+    let place = net.restart_from_file(0);
+    let client = net.tell(place, "ADDJOB q x 200 REPLICATE 1");
+    assert!(net.await_answer(place, client, Millis(200)).is_some_and(|id| id.starts_with("+D-")));
+}
+
+#[test]
+fn a_job_that_a_cut_off_node_accepted_for_a_topic_fans_out_when_it_is_sent_to_a_worker() {
+    let mut net = cluster(2);
+    net.lose = Some(Box::new(|_, _, message| matches!(message, Message::Policies { .. })));
+    net.must(0, "QBIND t a");
+    net.must(1, "ADDJOB t x 0 REPLICATE 1");
+    assert_eq!(net.try_fetch(0, "FROM t"), None);
+    assert_eq!(net.bodies("a"), ["x"]);
+}
