@@ -106,6 +106,7 @@ fn every_planted_bug_still_fits_the_source() {
             let text =
                 planting::changed(&change, root).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
             assert!(!text.is_empty());
+            assert!(planting::is_switchable(&change, root), "{}: outside a function", path.display());
         }
         count += 1;
     }

@@ -10,7 +10,9 @@
     reason = "shared by a test and a tool, which each use a part"
 )]
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
 /// One change of one file.
@@ -35,20 +37,82 @@ pub fn parse(text: &str) -> Result<Vec<Change>, String> {
 
 /// The changed text of a file of the tree below `root`.
 pub fn changed(change: &Change, root: &Path) -> Result<String, String> {
-    let text =
-        fs::read_to_string(root.join(&change.path)).map_err(|why| format!("{}: {why}", change.path))?;
+    let text = read(&root.join(&change.path))?;
     match text.matches(&change.old).count() {
         1 => Ok(text.replacen(&change.old, &change.new, 1)),
         count => Err(format!("{} has {count} times:\n{}", change.path, change.old)),
     }
 }
 
-/// Makes the mistake in the tree below `root`.
-pub fn plant(file: &Path, root: &Path) -> Result<(), String> {
-    let text = fs::read_to_string(file).map_err(|why| why.to_string())?;
-    for change in parse(&text)? {
-        let text = changed(&change, root)?;
-        fs::write(root.join(&change.path), text).map_err(|why| why.to_string())?;
+/// The function of the planted tree that says which mutant is switched on: the number in `PLANTED`, or 0 for none.
+const SWITCH: &str = r#"
+pub(crate) fn planted() -> usize {
+    static NUMBER: std::sync::LazyLock<usize> =
+        std::sync::LazyLock::new(|| std::env::var("PLANTED").map_or(0, |number| number.parse().expect("a number")));
+    *NUMBER
+}
+"#;
+
+/// Plants all these mutants into the tree below `root`, each behind its number (from 1), so that one build serves all.
+///
+/// A changed function gets a copy of its body with the change, which runs instead of it while the mutant is switched on.
+/// A change that only widens a visibility always applies.
+pub fn plant(files: &[String], root: &Path) -> Result<(), String> {
+    // The mutated bodies, by file, start of the original body, and mutant.
+    let mut bodies: BTreeMap<String, BTreeMap<(usize, usize), String>> = BTreeMap::new();
+    let mut permanent = Vec::new();
+    for (number, file) in (1..).zip(files) {
+        for change in parse(&read(Path::new(file))?)? {
+            changed(&change, root)?;
+            let text = read(&root.join(&change.path))?;
+            let Some(body) = body_around(&text, &change.old) else {
+                permanent.push(change);
+                continue;
+            };
+            let copy = bodies.entry(change.path).or_default().entry((body.start, number));
+            let copy = copy.or_insert_with(|| text[body].to_owned());
+            *copy = copy.replacen(&change.old, &change.new, 1);
+        }
     }
-    Ok(())
+    for (path, bodies) in bodies {
+        edit(&root.join(path), |text| insert_bodies(text, bodies))?;
+    }
+    for change in permanent {
+        edit(&root.join(&change.path), |text| *text = text.replacen(&change.old, &change.new, 1))?;
+    }
+    edit(&root.join("src/lib.rs"), |text| text.push_str(SWITCH))
+}
+
+fn insert_bodies(text: &mut String, bodies: BTreeMap<(usize, usize), String>) {
+    for ((start, number), body) in bodies.into_iter().rev() {
+        text.insert_str(start, &format!("\nif crate::planted() == {number} {{ return {{ {body} }}; }}"));
+    }
+}
+
+/// What stands between the braces of the function that contains `part`, in source that rustfmt has formatted.
+fn body_around(text: &str, part: &str) -> Option<Range<usize>> {
+    let at = text.find(part)?;
+    text[..at].rmatch_indices("fn ").find_map(|(keyword, _)| {
+        let line = &text[text[..keyword].rfind('\n')? + 1..keyword];
+        let indent = &line[..line.len() - line.trim_start().len()];
+        let start = keyword + text[keyword..].find("{\n")? + 1;
+        let end = start + text[start..].find(&format!("\n{indent}}}"))? + 1;
+        (!line.contains("//") && start <= at && at + part.len() <= end).then_some(start..end)
+    })
+}
+
+fn read(file: &Path) -> Result<String, String> {
+    fs::read_to_string(file).map_err(|why| format!("{}: {why}", file.display()))
+}
+
+fn edit(file: &Path, change: impl FnOnce(&mut String)) -> Result<(), String> {
+    let mut text = read(file)?;
+    change(&mut text);
+    fs::write(file, text).map_err(|why| format!("{}: {why}", file.display()))
+}
+
+/// Whether a change can be switched on and off, or only widens a visibility.
+pub fn is_switchable(change: &Change, root: &Path) -> bool {
+    change.new == format!("pub(crate) {}", change.old)
+        || read(&root.join(&change.path)).is_ok_and(|text| body_around(&text, &change.old).is_some())
 }

@@ -5,7 +5,7 @@
 //! disque-sim --replay SEED           one seed, with everything that happens
 //! disque-sim --shrink SEED           the smallest schedule of faults under which it still fails
 //! disque-sim --rounds N FROM..TO     one seed after the other until N have failed; how many seeds each took
-//! disque-sim --plant FILE DIRECTORY  makes a mistake of `tests/sim/planted` in a copy of the tree
+//! disque-sim --plant DIRECTORY FILE…  plants mutants of `tests/sim/planted` in a copy of the tree
 //! disque-sim --strict ...            bounded faults and a reference model; prints its own usage
 //!
 //! --threads N       instead of one per core
@@ -53,13 +53,13 @@ struct Options {
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if let [command, file, tree] = &args[..]
+    if let [command, tree, files @ ..] = &args[..]
         && command == "--plant"
     {
-        return match planting::plant(Path::new(file), Path::new(tree)) {
+        return match planting::plant(files, Path::new(tree)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(why) => {
-                eprintln!("{file}: {why}");
+                eprintln!("{why}");
                 ExitCode::FAILURE
             }
         };
