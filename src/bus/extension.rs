@@ -12,7 +12,7 @@
 use std::borrow::Cow;
 
 use super::Message;
-use crate::types::extras::{ENDED, ENDED_IN, PART_OF};
+use crate::types::extras::{ENDED, ENDED_IN, PART_OF, PROGRESS};
 use crate::types::{EndReason, Extras, JobId, Millis};
 
 /// What one node tells another about a job.
@@ -24,6 +24,8 @@ pub(crate) enum Extension<'a> {
     Lease(Millis),
     /// The sender has just sent the job to the queue of another node.
     InTransit,
+    /// The progress of the attempt that follows so many others.
+    Progress { earlier_attempts: u64, text: Vec<u8> },
     /// The job is about to end for this reason.
     Ended(EndReason),
     /// The receiver is to keep this outcome for so long.
@@ -61,6 +63,10 @@ impl<'a> Extension<'a> {
             Extension::Failures(extras) => (1, 0, extras),
             Extension::Lease(left) => (2, left.0, &Extras::NONE),
             Extension::InTransit => (9, 0, &Extras::NONE),
+            Extension::Progress { earlier_attempts, text } => {
+                made = Extras::NONE.with(PROGRESS, text);
+                (30, *earlier_attempts, &made)
+            }
             Extension::Ended(why) => {
                 made = Extras::NONE.with(ENDED, why.word().as_bytes());
                 (3, 0, &made)
@@ -127,6 +133,7 @@ impl<'a> Extension<'a> {
             24 => Extension::Withdrawn(
                 extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect(),
             ),
+            30 => Extension::Progress { earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
             _ => return None,
         })
     }
@@ -149,6 +156,7 @@ mod tests {
             Extension::Shipped(b"q".into()),
             Extension::Withdrawn(vec![JobId::from_bytes([2; 24]), JobId::from_bytes([3; 24])]),
             Extension::InTransit,
+            Extension::Progress { earlier_attempts: 2, text: b"half".to_vec() },
             Extension::Ended(EndReason::Unanswered),
             Extension::Outcome { left: Millis(5), extras: extras.clone() },
             Extension::OutcomeStored { is_new: true },

@@ -1,10 +1,12 @@
-//! What a handler gets beside its job: a cancellation signal, and a place for its result.
+//! What a handler gets beside its job: a cancellation signal, and places for its progress and its result.
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::stop::Stop;
+use crate::types::extras::MAX_PROGRESS;
 
 /// The limit of ACKJOB RESULT.
 const MAX_RESULT_BYTES: usize = 64 * 1024;
@@ -77,20 +79,24 @@ impl Signal {
     }
 }
 
+/// Hands a progress report to the renewal thread.
+pub(super) type Reporter = Box<dyn Fn(&str) + Send + Sync + UnwindSafe + RefUnwindSafe>;
+
 /// The second argument of a handler of [`Worker::run_with`](super::Worker::run_with).
 ///
 /// A thread cannot be interrupted, so a long handler should call [`JobContext::check`] regularly.
 #[non_exhaustive]
 pub struct JobContext {
     signal: Arc<Signal>,
+    reporter: Reporter,
     stop: Stop,
     grace: Duration,
     result: Option<Vec<u8>>,
 }
 
 impl JobContext {
-    pub(super) fn new(signal: Arc<Signal>, stop: Stop, grace: Duration) -> JobContext {
-        JobContext { signal, stop, grace, result: None }
+    pub(super) fn new(signal: Arc<Signal>, reporter: Reporter, stop: Stop, grace: Duration) -> JobContext {
+        JobContext { signal, reporter, stop, grace, result: None }
     }
 
     /// An error if the handler should end. Return it with `?`: a handler that returns `Ok` has done its job.
@@ -109,6 +115,13 @@ impl JobContext {
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Reports progress for SHOW and the dashboard, without waiting. The latest text is sent with a renewal about half a
+    /// second later, cut to 1,024 bytes.
+    pub fn progress(&self, text: &str) {
+        let end = (0..=MAX_PROGRESS).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+        (self.reporter)(&text[..end]);
     }
 
     /// Sets the result for [`Client::call`](super::Client::call) and [`Client::wait`](super::Client::wait).

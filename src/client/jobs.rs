@@ -20,7 +20,7 @@ pub struct Job {
     pub additional_deliveries: u64,
     /// What the producer added beside the body; empty unless [`GetOptions::attributes`] asked for them.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    /// A number that grows with each delivery in the job's group; 0 without a group, or unless [`GetOptions::tokens`] asked for it.
+    /// A number that grows with each delivery of the job, or in its group; 0 unless [`GetOptions::tokens`] asked for it.
     pub token: u64,
 }
 
@@ -288,6 +288,12 @@ impl Client {
     /// WORKING: postpones the next delivery of a job. For how long, to the second; zero if it is delivered only once.
     pub fn working(&mut self, id: &JobId) -> Result<Duration, Error> {
         let words = [b"WORKING".to_vec(), id.text().to_vec()];
+        Ok(Duration::from_secs(self.number(&words, Twice::Harmless)?))
+    }
+
+    /// WORKING … PROGRESS: the same, and SHOW reports the text, of up to 1,024 bytes, until the attempt ends.
+    pub fn progress(&mut self, id: &JobId, text: &str) -> Result<Duration, Error> {
+        let words = [b"WORKING".to_vec(), id.text().to_vec(), b"PROGRESS".to_vec(), text.into()];
         Ok(Duration::from_secs(self.number(&words, Twice::Harmless)?))
     }
 

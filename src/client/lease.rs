@@ -20,6 +20,10 @@ const ASSUMED_LENGTH: Duration = Duration::from_secs(30);
 pub(super) struct Lease {
     pub(super) id: JobId,
     pub(super) signal: Arc<Signal>,
+    /// The handler's latest report, which every renewal carries.
+    pub(super) progress: Option<String>,
+    /// An older server has refused PROGRESS.
+    lacks_progress: bool,
     /// The node that delivered the job or last renewed its lease.
     node: Address,
     /// Known from the first renewal on; zero for a job that is delivered at most once.
@@ -39,7 +43,16 @@ pub(super) enum Renewed {
 
 impl Lease {
     pub(super) fn new(id: JobId, node: Address) -> Lease {
-        Lease { id, signal: Arc::default(), node, length: None, is_late: false, was_tried: false }
+        Lease {
+            id,
+            signal: Arc::default(),
+            progress: None,
+            lacks_progress: false,
+            node,
+            length: None,
+            is_late: false,
+            was_tried: false,
+        }
     }
 
     /// Asks one node after the other until one has a replica.
@@ -67,7 +80,7 @@ impl Lease {
     fn renew_at(&mut self, client: &mut Client, node: &Address) -> Result<(), Error> {
         let mut command = words(&[b"WORKING", &self.id.text()]);
         if !self.is_late {
-            match client.run_at(node, &command) {
+            match self.send(client, node, &command) {
                 Ok(Reply::Integer(seconds)) => {
                     let length = Duration::from_secs(seconds.unsigned_abs());
                     self.length = Some(length);
@@ -84,9 +97,20 @@ impl Lease {
         let length = self.length.unwrap_or_else(|| self.look_up_length(client, node));
         self.length = Some(length);
         command.extend([b"FOR".to_vec(), duration(length).into_bytes()]);
-        client.run_at(node, &command)?;
+        self.send(client, node, &command)?;
         self.expire_in(length);
         Ok(())
+    }
+
+    /// Sends WORKING, with the progress if the server knows that option.
+    fn send(&mut self, client: &mut Client, node: &Address, command: &[Vec<u8>]) -> Result<Reply, Error> {
+        if let Some(text) = self.progress.as_ref().filter(|_| !self.lacks_progress) {
+            match client.run_at(node, &[command, &words(&[b"PROGRESS", text.as_bytes()])].concat()) {
+                Err(error) if error.code() == Some("ERR") => self.lacks_progress = true,
+                outcome => return outcome,
+            }
+        }
+        client.run_at(node, command)
     }
 
     fn look_up_length(&self, client: &mut Client, node: &Address) -> Duration {

@@ -41,6 +41,18 @@ impl AddOptions {
         self.option("RETRY", duration(retry))
     }
 
+    /// After so many failed deliveries the job is dead-lettered, whatever its queue's policy says; zero is no limit.
+    #[must_use]
+    pub fn max_deliveries(self, deliveries: u32) -> AddOptions {
+        self.option("MAXDELIVERIES", deliveries.to_string())
+    }
+
+    /// The delay after a failed delivery, which doubles from `first` to `longest`, instead of the queue's `backoff`.
+    #[must_use]
+    pub fn backoff(self, first: Duration, longest: Duration) -> AddOptions {
+        self.option("BACKOFF", format!("{}..{}", duration(first), duration(longest)))
+    }
+
     /// How long to wait before the first delivery.
     #[must_use]
     pub fn delay(self, delay: Duration) -> AddOptions {

@@ -4,12 +4,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::context::{Aborted, Signal};
+use super::context::{Aborted, Reporter, Signal};
 use super::lease::{Lease, Renewed};
 use super::{Client, Config, Error, Failure, JobId};
 
 /// How long the thread sleeps while no job is held.
 const IDLE: Duration = Duration::from_secs(60);
+/// Progress reports within this time share one renewal.
+const PROGRESS_DELAY: Duration = Duration::from_millis(400);
 
 /// Keeps the leases of held jobs alive.
 pub(super) struct Renewal {
@@ -40,6 +42,14 @@ struct Held {
     lease: Lease,
     /// `None` if the job is over.
     due: Option<Instant>,
+}
+
+impl Held {
+    /// Brings the next renewal forward, for a progress report. Whether that changed its time.
+    fn hasten(&mut self) -> bool {
+        let soon = Instant::now() + PROGRESS_DELAY;
+        self.due.as_mut().filter(|due| **due > soon).map(|due| *due = soon).is_some()
+    }
 }
 
 impl Renewal {
@@ -73,6 +83,20 @@ impl Renewal {
             self.shared.changed.notify_all();
         }
         Some(signal)
+    }
+
+    /// Takes the progress reports of a job for as long as it is held.
+    pub(super) fn reporter(&self, id: JobId) -> Reporter {
+        let shared = Arc::clone(&self.shared);
+        Box::new(move |text| {
+            let mut state = shared.lock();
+            if let Some(held) = state.held.iter_mut().find(|held| held.lease.id == id) {
+                held.lease.progress = Some(text.to_owned());
+                if held.hasten() {
+                    shared.changed.notify_all();
+                }
+            }
+        })
     }
 
     /// Ends the renewals of a job that is done. One may still be under way.
@@ -173,7 +197,12 @@ impl State {
         };
         // The same job may have been delivered again meanwhile, with a new lease.
         if let Some(held) = self.held.iter_mut().find(|held| Arc::ptr_eq(&held.lease.signal, &lease.signal)) {
-            *held = Held { lease, due };
+            let latest = std::mem::replace(held, Held { lease, due }).lease.progress;
+            // The handler has reported again during the renewal.
+            if latest != held.lease.progress {
+                held.lease.progress = latest;
+                held.hasten();
+            }
         }
     }
 }

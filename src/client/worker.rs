@@ -190,7 +190,7 @@ impl Run<'_> {
         else {
             return self.renewal.forget(&job.id);
         };
-        let mut context = JobContext::new(signal, stop.clone(), *grace);
+        let mut context = JobContext::new(signal, self.renewal.reporter(job.id), stop.clone(), *grace);
         match catch_unwind(AssertUnwindSafe(|| work(job, &mut context).map_err(Into::into))) {
             Ok(Ok(())) => self.done(job.id, context.into_result()),
             Ok(Err(failure)) => self.failed(job, &failure),

@@ -44,5 +44,6 @@ pub use introspection::{
     command_count, command_docs, command_info, command_list, command_reply, command_rows,
 };
 pub use manual::{manual_contents, readme_table};
+pub(crate) use queue::{WORKING_INDEX, working_context};
 pub use spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Parser, Repeats, Runs, ShellCommand};
 pub use table::{COMMANDS, CommandTable, RenameError, lookup, resolve};

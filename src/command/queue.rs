@@ -8,8 +8,9 @@ use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::{CommandError, arguments};
 use crate::engine::{
-    Failure, FencedAct, GetByPattern, GetJob, Global, Order, PauseState, Request, Wait, With,
+    Failure, FencedAct, GetByPattern, GetJob, Global, Order, PauseState, Request, RequestContext, Wait, With,
 };
+use crate::types::extras::MAX_PROGRESS;
 use crate::types::{Args, JobId, Millis};
 
 const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the queue");
@@ -89,7 +90,7 @@ pub(super) const WORKING: CommandSpec = CommandSpec {
     summary: "Renews a job's lease.",
     args: &[ID],
     options: &WORKING_DOCS,
-    beyond: 4,
+    beyond: 6,
     runs: Runs::InEngine(parse_working),
     ..CommandSpec::BASE
 };
@@ -277,9 +278,10 @@ fn lease(text: &[u8]) -> Result<Millis, CommandError> {
 struct WorkingOptions {
     lease: Option<Millis>,
     token: Option<u64>,
+    progress: Option<Vec<u8>>,
 }
 
-static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 2] = [
+static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 3] = [
     OptionRow::value(
         "FOR",
         "duration",
@@ -293,15 +295,39 @@ static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 2] = [
     OptionRow::value("TOKEN", TOKEN.name, TOKEN.kind, TOKEN.summary, |options, value| {
         token(value).map(|token| options.token = Some(token))
     }),
+    OptionRow::value(
+        "PROGRESS",
+        "text",
+        ArgType::Text,
+        "up to 1,024 bytes, shown by SHOW until the attempt ends",
+        |options, value| {
+            if value.len() > MAX_PROGRESS {
+                return Err(CommandError::with_text("ERR PROGRESS must be at most 1024 bytes"));
+            }
+            options.progress = Some(value.to_vec());
+            Ok(())
+        },
+    ),
 ];
 
-static WORKING_DOCS: [ArgDoc; 2] = options::docs(&WORKING_OPTIONS);
+static WORKING_DOCS: [ArgDoc; 3] = options::docs(&WORKING_OPTIONS);
+
+fn working_options(args: &Args<'_>) -> Result<WorkingOptions, CommandError> {
+    let mut options = WorkingOptions::default();
+    options::parse(&WORKING_OPTIONS, args, 2, &mut options, options::refuse).map(|()| options)
+}
+
+/// The index of WORKING, the one command whose request has a context.
+pub(crate) const WORKING_INDEX: u8 = 30;
+
+/// What the arguments of WORKING say beside its request.
+pub(crate) fn working_context(args: &Args<'_>) -> RequestContext {
+    RequestContext { progress: working_options(args).ok().and_then(|options| options.progress) }
+}
 
 fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let id = arguments::job_id(args.at(1))?;
-    let mut options = WorkingOptions::default();
-    options::parse(&WORKING_OPTIONS, &args, 2, &mut options, options::refuse)?;
-    let WorkingOptions { lease, token } = options;
+    let WorkingOptions { lease, token, .. } = working_options(&args)?;
     match token {
         Some(token) => fenced(args.at(1), token, FencedAct::Working { lease }),
         None => Ok(Request::Working { id, lease }),

@@ -85,6 +85,8 @@ const _: () = assert!(
     matches!(ROWS[cluster::HELLO_INDEX as usize].with_arguments, Some(row) if row.index == cluster::HELLO_INDEX)
 );
 
+const _: () = assert!(matches!(ROWS[queue::WORKING_INDEX as usize].name.as_bytes(), b"working"));
+
 /// A third of the slots is used, so that most names are found, or not found, at the first look.
 const SLOTS: usize = 128;
 const VACANT: u8 = u8::MAX;

@@ -44,6 +44,7 @@ use store::Store;
 use store::phase::Phase;
 
 pub use admission::unique::KeyTotals;
+pub(crate) use api::context::RequestContext;
 pub use api::effect::{
     BodyRef, Effect, Effects, Hold, Image, Images, JobRow, Outgoing, Rows, SendTo, Siblings,
 };
@@ -82,6 +83,7 @@ pub struct Engine {
     delivery: Delivery,
     searches: Searches,
     features: FeatureSet,
+    pub(crate) context: RequestContext,
 }
 
 /// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
@@ -97,6 +99,7 @@ impl Engine {
             delivery: Delivery::default(),
             searches: Searches::default(),
             features: FeatureSet::default(),
+            context: RequestContext::default(),
         };
         engine.deliver_events(&mut Effects::new());
         engine.features.joining.node_started(&mut engine.store);
@@ -266,16 +269,13 @@ impl Engine {
                 retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, out)
             }
             Request::Fenced(request) => {
-                return self.features.forwards.fenced(
-                    &mut self.store,
-                    &mut self.replicator,
-                    client,
-                    &request,
-                    out,
-                );
+                let (forwards, text) = (&mut self.features.forwards, self.context.progress.as_deref());
+                return forwards.fenced(&mut self.store, &mut self.replicator, client, &request, text, out);
             }
             Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.store, ids),
-            Request::Working { id, lease } => worker::working(&mut self.store, id, lease, out),
+            Request::Working { id, lease } => {
+                worker::working(&mut self.store, id, lease, self.context.progress.as_deref(), out)
+            }
             Request::GetByPattern(request) => {
                 return self.delivery.get_by_pattern(&mut self.store, client, &request, out);
             }

@@ -143,6 +143,9 @@ impl Server {
 
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         match spec.runs {
+            Runs::InEngine(parse) if spec.index == command::WORKING_INDEX => {
+                self.run_working(slot, parse, args, waiting)
+            }
             Runs::InEngine(parse) => match parse(args) {
                 Ok(request) if waiting != Waiting::Allowed => self.ask_within_limits(slot, request, waiting),
                 Ok(request) => self.ask_engine(slot, request),
@@ -150,6 +153,17 @@ impl Server {
             },
             Runs::InShell(command) => self.run_in_shell(slot, command, args),
         }
+    }
+
+    /// The text of PROGRESS has no place in the request, and reaches the engine as its context.
+    #[inline(never)]
+    fn run_working(&mut self, slot: u32, parse: command::Parser, args: Args<'_>, waiting: Waiting) {
+        self.engine.context = command::working_context(&args);
+        match parse(args) {
+            Ok(request) => self.ask_within_limits(slot, request, waiting),
+            Err(error) => self.refuse(slot, &error.text()),
+        }
+        self.engine.context = Default::default();
     }
 
     /// Hands a request to the engine; the client is blocked until the reply comes, most often in the same step.

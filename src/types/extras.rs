@@ -153,6 +153,13 @@ pub const ROWS: &[ExtraRow] = &[
         max_len: 64,
         audience: Audience::Observers,
     },
+    ExtraRow {
+        tag: PROGRESS,
+        name: "progress",
+        kind: ExtraKind::Text,
+        max_len: MAX_PROGRESS,
+        audience: Audience::Observers,
+    },
 ];
 
 /// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
@@ -211,6 +218,10 @@ pub(crate) const REPLACES: Tag = Tag(37);
 pub(crate) const MAX_DELIVERIES: Tag = Tag(38);
 /// The job's own `backoff`, as QCONF GET shows one.
 pub(crate) const BACKOFF: Tag = Tag(39);
+/// What the worker last reported of the present attempt.
+pub(crate) const PROGRESS: Tag = Tag(55);
+/// Most bytes of that.
+pub(crate) const MAX_PROGRESS: usize = 1024;
 /// The longest name of a queue that a trace notes.
 pub const MAX_ENDED_IN: usize = 4096;
 /// Most bytes of a key.
@@ -319,6 +330,16 @@ impl<'a> Extras<'a> {
         self.0 = list.0;
     }
 
+    /// The list without a tag; borrowed if it has none such.
+    #[inline]
+    pub(crate) fn without(&self, tag: Tag) -> Extras<'_> {
+        let mut list = self.borrowed();
+        if !self.is_empty() && self.get(tag).is_some() {
+            list.remove(tag);
+        }
+        list
+    }
+
     /// A copy for a job that follows from this one, which keeps what is its alone: its key, and what holds it back.
     pub fn for_another_job(&self) -> Extras<'static> {
         let mut list = self.to_static();
@@ -334,6 +355,7 @@ impl<'a> Extras<'a> {
             STAYS,
             COMMITTED,
             REPLACES,
+            PROGRESS,
         ] {
             if list.get(tag).is_some() {
                 list.remove(tag);

@@ -172,6 +172,63 @@ fn after_toolate_renewals_name_the_length_of_the_lease() -> Result<(), Error> {
 }
 
 #[test]
+fn a_job_that_starts_after_half_of_its_ttl_keeps_its_lease() -> Result<(), Error> {
+    let server = Server::start(&[]);
+    let mut client = client(&server);
+    let id = client.add_job_with("q", "x", &AddOptions::new().ttl(SECOND * 16).retry(SECOND * 600))?;
+    wait_until("half of the TTL is over", || number(&mut client, &id, "ttl") < Some(8));
+    let worker = worker(&server);
+    let stop = worker.stop_handle();
+    let report = worker.run_with(|_, context| {
+        stop.stop();
+        assert_eq!(client.working(&id).expect_err("half of the TTL is over").code(), Some("TOOLATE"));
+        let mut left = None;
+        wait_until("the lease is extended", || {
+            context.progress("late");
+            let before = std::mem::replace(&mut left, number(&mut client, &id, "next-requeue-within"));
+            before.is_some() && left > before
+        });
+        context.check()
+    })?;
+    assert_eq!((report.done, report.failed), (1, 0));
+    Ok(())
+}
+
+#[test]
+fn a_job_has_its_own_attempts_and_backoff() -> Result<(), Error> {
+    let server = Server::start(&[]);
+    let mut client = client(&server);
+    let options = AddOptions::new().max_deliveries(3).backoff(SECOND / 100, SECOND / 50);
+    let id = client.add_job_with("q", "x", &options)?;
+    assert_eq!(client.show(&id)?.and_then(|shown| shown.text("backoff")).as_deref(), Some("10ms..20ms"));
+    let running = Running::start(worker(&server), |_, _| Err("always".into()));
+    wait_until("the job is dead", || client.queue_len("q.dead").expect("QLEN") == 1);
+    assert_eq!(running.stop().failed, 3);
+    Ok(())
+}
+
+#[test]
+fn the_latest_progress_of_a_handler_is_shown() -> Result<(), Error> {
+    let server = Server::start(&[]);
+    let mut client = client(&server);
+    let id = client.add_job("q", "x")?;
+    // Only a report can cause the first renewal.
+    let worker = worker(&server).first_renewal(SECOND * 3600);
+    let stop = worker.stop_handle();
+    let report = worker.run_with(|_, context| {
+        stop.stop();
+        let shown = |client: &mut Client| client.show(&id).expect("SHOW")?.text("progress");
+        (0..=10_000).for_each(|step| context.progress(&format!("{step} rows")));
+        wait_until("the last report is shown", || shown(&mut client).as_deref() == Some("10000 rows"));
+        context.progress(&"€".repeat(400));
+        wait_until("a long report is cut", || shown(&mut client) == Some("€".repeat(341)));
+        context.check()
+    })?;
+    assert!(report.done == 1 && report.renewed < 1000, "{report:?}");
+    Ok(())
+}
+
+#[test]
 fn an_oversized_result_does_not_make_the_job_run_again() -> Result<(), Error> {
     let server = Server::start(&[]);
     let mut client = client(&server);

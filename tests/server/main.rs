@@ -54,6 +54,7 @@ mod packaging;
 mod page;
 mod peers;
 mod pressure;
+mod progress;
 mod protocol;
 mod releases;
 mod rolling;

@@ -16,13 +16,13 @@ use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{self, LAST_ERROR, RESULT, TOKEN, Tag};
+use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// How long a node waits for the result of a forwarded command.
 const TIMEOUT: Millis = Millis(1000);
 
-// The fields of a forwarded command and its result, beside TOKEN, RESULT and LAST_ERROR.
+// The fields of a forwarded command and its result, beside TOKEN, RESULT, LAST_ERROR and PROGRESS.
 const COMMAND: Tag = Tag(1000);
 const SPAN: Tag = Tag(1001);
 const NUMBER: Tag = Tag(1002);
@@ -68,13 +68,14 @@ impl Forwards {
         replicator: &mut Replicator,
         client: ClientId,
         request: &Fenced<'_>,
+        progress: Option<&[u8]>,
         out: &mut Effects,
     ) {
         if !needs_holder(store, &request.id) {
-            let reply = run_fenced(store, replicator, request, out);
+            let reply = run_fenced(store, replicator, request, progress, out);
             return out.reply(client, reply);
         }
-        self.forward(store, Worker { client, then: None }, request.id, write_command(request), out);
+        self.forward(store, Worker { client, then: None }, request.id, write_command(request, progress), out);
     }
 
     /// Asks the holders about the token of a THEN request that this node cannot check. Returns any other request.
@@ -180,6 +181,7 @@ fn run_fenced(
     store: &mut Store,
     replicator: &mut Replicator,
     request: &Fenced<'_>,
+    progress: Option<&[u8]>,
     out: &mut Effects,
 ) -> Reply {
     let renews = matches!(request.act, FencedAct::Working { .. });
@@ -193,7 +195,7 @@ fn run_fenced(
             Reply::Int(replicator.ack_job(store, request.id, result, out).into())
         }
         FencedAct::Nack(failure) => Reply::Int(retry::give_back(store, replicator, job, failure, out).into()),
-        FencedAct::Working { lease } => worker::working(store, Some(request.id), lease, out),
+        FencedAct::Working { lease } => worker::working(store, Some(request.id), lease, progress, out),
     }
 }
 
@@ -215,7 +217,8 @@ pub(crate) fn forward_message(
     let reply = match command.get(COMMAND) {
         _ if !is_responsible => None,
         Some(VERIFY) => verify(store, &id, command),
-        _ => read_command(id, command).map(|command| run_fenced(store, replicator, &command, out)),
+        _ => read_command(id, command)
+            .map(|fenced| run_fenced(store, replicator, &fenced, command.get(PROGRESS), out)),
     };
     let result = match reply {
         Some(Reply::Int(number)) => Extras::NONE.with(NUMBER, &number.to_le_bytes()),
@@ -242,7 +245,7 @@ fn verify(store: &Store, id: &JobId, command: &Extras<'_>) -> Option<Reply> {
     Some(Reply::Int(store.is_token_current(job, command.number(TOKEN)?, false).into()))
 }
 
-fn write_command(request: &Fenced<'_>) -> Extras<'static> {
+fn write_command(request: &Fenced<'_>, progress: Option<&[u8]>) -> Extras<'static> {
     let (word, span, text) = match request.act {
         FencedAct::Ack { result } => ("ack", None, result.map(|result| (RESULT, result))),
         FencedAct::Nack(Failure { delay, reason, dead }) => (
@@ -250,7 +253,7 @@ fn write_command(request: &Fenced<'_>) -> Extras<'static> {
             delay,
             reason.map(|reason| (LAST_ERROR, &reason[..reason.len().min(extras::MAX_ERROR_BYTES)])),
         ),
-        FencedAct::Working { lease } => ("working", lease, None),
+        FencedAct::Working { lease } => ("working", lease, progress.map(|text| (PROGRESS, text))),
     };
     let mut command = Extras::NONE.with(COMMAND, word.as_bytes());
     command.set(TOKEN, &request.token.to_le_bytes());

@@ -52,11 +52,12 @@ pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
     Reply::Int(count)
 }
 
-/// WORKING: the worker asks for more time.
+/// WORKING: the worker asks for more time, and may report its progress.
 pub(crate) fn working(
     store: &mut Store,
     id: Option<JobId>,
     lease: Option<Millis>,
+    progress: Option<&[u8]>,
     out: &mut Effects,
 ) -> Reply {
     let Some(index) = id.and_then(|id| store.jobs.find(&id)) else {
@@ -81,6 +82,9 @@ pub(crate) fn working(
     // No worker can have a prepared job, and the other holders would take WORKING for its commit.
     if job.phase != Phase::Replicating && !store.stands_apart(index) {
         renew_lease(store, index, lease, out);
+        if let Some(text) = progress {
+            store.report_progress(index, text, out);
+        }
     }
     Reply::Int(seconds)
 }

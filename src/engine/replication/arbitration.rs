@@ -207,6 +207,7 @@ fn keeps_against(store: &Store, sender: NodeIndex, id: JobId) -> bool {
 fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
     store.mark_changed(index, Change::Standing);
     let job = &mut store.jobs[index];
+    let before = (job.nacks, job.additional_deliveries);
     match totals {
         Some(totals) => {
             job.nacks = job.nacks.max(totals.nacks);
@@ -216,6 +217,9 @@ fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Tota
             job.nacks = job.nacks.saturating_add(u16::from(counts.nack));
             job.additional_deliveries = job.additional_deliveries.saturating_add(u16::from(counts.delivery));
         }
+    }
+    if before != (job.nacks, job.additional_deliveries) {
+        store.clear_progress(index);
     }
 }
 

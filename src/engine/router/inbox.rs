@@ -184,6 +184,9 @@ impl Engine {
                 arbitration::lease_message(&mut self.store, sender, job, left, out)
             }
             Some(Extension::InTransit) => arbitration::in_transit_message(&mut self.store, job),
+            Some(Extension::Progress { earlier_attempts, text }) => {
+                self.store.progress_message(job, earlier_attempts, &text)
+            }
             Some(Extension::Ended(why)) => self.store.note_end_reason(&job, why),
             Some(Extension::Outcome { left, extras }) => {
                 outcome_transfer::outcome_offered(&mut self.store, sender, job, left, &extras, out)

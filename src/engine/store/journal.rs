@@ -212,7 +212,7 @@ impl Store {
             queue: Cow::Borrowed(self.queue_name_of(job).unwrap_or_default()),
             body: BodyArg::Borrowed(job.body.bytes()),
             nodes: Cow::Borrowed(&nodes[..]),
-            extras: self.jobs.extras(job).borrowed(),
+            extras: self.jobs.extras(job).without(crate::types::extras::PROGRESS),
         };
         show(&Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at) }))
     }

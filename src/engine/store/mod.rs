@@ -20,6 +20,7 @@ pub(crate) mod outbox;
 pub(crate) mod outcomes;
 pub(crate) mod phase;
 pub(crate) mod policy;
+pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod queue_table;
 pub(crate) mod recently_removed;

@@ -21,7 +21,7 @@ use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::extras::ATTRIBUTES;
+use crate::types::extras::{ATTRIBUTES, PROGRESS};
 
 /// Jobs, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,10 +41,10 @@ impl Usage {
         self.bytes -= job.body.bytes().len() as u64;
     }
 
-    /// What one job costs its tenants: its body and its attributes.
+    /// What one job costs its tenants: its body, its attributes and its progress.
     fn of_job(jobs: &JobTable, job: &Job) -> Usage {
-        let attributes = jobs.extras(job).get(ATTRIBUTES).map_or(0, <[u8]>::len);
-        Usage { jobs: 1, bytes: (job.body.len() + attributes) as u64 }
+        let len = |tag| jobs.extras(job).get(tag).map_or(0, <[u8]>::len);
+        Usage { jobs: 1, bytes: (job.body.len() + len(ATTRIBUTES) + len(PROGRESS)) as u64 }
     }
 
     fn gain(&mut self, more: Usage) {

@@ -56,6 +56,7 @@ impl Store {
 
     /// Counts that a job came back to its queue, and tells the other holders.
     fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts, out: &mut Effects) {
+        self.clear_progress(index);
         if cause != Cause::Moved
             && let Some(queue) = self.queues.queue_mut(self.jobs[index].queue)
         {
@@ -80,6 +81,7 @@ impl Store {
             return false;
         }
         let counts = count_queueing(job, cause);
+        self.clear_progress(index);
         self.mark_changed(index, Change::Standing);
         self.set_due(index, Due::HeldBack(pause));
         self.tell_that_held_to(self.jobs[index].holders(), index, pause, counts, out);
@@ -184,6 +186,7 @@ impl Store {
         if job.flags.contains(JobFlags::ANNOUNCED) {
             count_queueing(job, cause);
         }
+        self.clear_progress(index);
         self.set_due(index, Due::Suspended);
         self.mark_changed(index, Change::Standing);
     }

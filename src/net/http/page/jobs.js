@@ -103,6 +103,7 @@ function row(job, now) {
   const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
   if (view.queue === null && queue !== null) about.push(make('span', { class: 'queue' }, shown(queue)));
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
+  if (extra(job, 'progress') !== undefined) about.push(make('span', {}, shown(extra(job, 'progress')).slice(0, 200)));
   const error = extra(job, 'last-error') ?? letterOf(job)?.reason;
   if (error !== undefined) about.push(make('span', { class: 'bad' }, shown(error).split('\n').at(-1).slice(0, 200)));
   if (extra(job, 'key') !== undefined) about.push(make('span', { class: 'soft' }, `key ${shown(extra(job, 'key'))}`));
@@ -171,7 +172,7 @@ function drawOne(job, nodes, now) {
   if (job.delay > 0) pairs.push(['Delay', span(job.delay)]);
   for (const [name, value] of job.extras) {
     if (name === 'last-error' || name === 'result') continue;
-    const text = Array.isArray(value) ? value.map(([name, value]) => `${shown(name)} = ${shown(value)}`).join(', ') : typeof value === 'number' ? (name === 'ended-at' ? clock(value) : name === 'priority' ? String(value) : span(value)) : shown(value);
+    const text = Array.isArray(value) ? value.map(([name, value]) => `${shown(name)} = ${shown(value)}`).join(', ') : typeof value === 'number' ? (name === 'ended-at' ? clock(value) : name === 'priority' || name === 'max-deliveries' ? String(value) : span(value)) : shown(value);
     pairs.push([name[0].toUpperCase() + name.slice(1).replace('-', ' '), text]);
   }
   const list = make('dl', { class: 'facts' });

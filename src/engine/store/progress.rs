@@ -1,0 +1,71 @@
+//! What the worker of a job last reported of its progress.
+//!
+//! The text is an extra that belongs to one attempt. It is best effort: it is sent to the other holders once, is not written to
+//! the append-only file, and is dropped when there is no room for it.
+
+use super::Store;
+use super::job::Job;
+use super::phase::Phase;
+use super::tenants::Usage;
+use crate::bus::Extension;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::reply::Refusal;
+use crate::engine::runtime::handles::JobIndex;
+use crate::types::JobId;
+use crate::types::extras::{MAX_PROGRESS, PROGRESS};
+
+impl Store {
+    /// A worker of this node reports its progress.
+    pub(crate) fn report_progress(&mut self, index: JobIndex, text: &[u8], out: &mut Effects) {
+        self.set_progress(index, text);
+        let job = &self.jobs[index];
+        let report = Extension::Progress { earlier_attempts: earlier_attempts(job), text: text.to_vec() };
+        self.send_extension(job.holders(), job.id, &report, out);
+    }
+
+    /// Another holder passes on a report. It may arrive after the next attempt has begun.
+    pub(crate) fn progress_message(&mut self, id: JobId, attempts_before: u64, text: &[u8]) {
+        let is_current = |job: &Job| job.phase != Phase::Ended && earlier_attempts(job) <= attempts_before;
+        if let Some(index) = self.jobs.find(&id).filter(|index| is_current(&self.jobs[*index])) {
+            self.set_progress(index, text);
+        }
+    }
+
+    /// The attempt is over.
+    #[inline]
+    pub(crate) fn clear_progress(&mut self, index: JobIndex) {
+        if self.jobs[index].has_extras() {
+            self.set_progress(index, b"");
+        }
+    }
+
+    /// An empty text removes the report. So does one without room, since the earlier report is outdated.
+    #[cold]
+    fn set_progress(&mut self, index: JobIndex, text: &[u8]) {
+        let extras = self.jobs.extras(&self.jobs[index]);
+        let before = extras.get(PROGRESS).unwrap_or_default();
+        if before == text {
+            return;
+        }
+        let fits = text.len() <= before.len()
+            || text.len() <= MAX_PROGRESS && self.has_room_for_progress(index, text.len() - before.len());
+        let extras = if fits && !text.is_empty() {
+            extras.with(PROGRESS, text)
+        } else {
+            extras.without(PROGRESS).to_static()
+        };
+        self.tenants_lose(index);
+        self.jobs.set_extras(index, extras);
+        self.tenants_gain(index);
+    }
+
+    fn has_room_for_progress(&self, index: JobIndex, bytes: usize) -> bool {
+        let more = Usage { jobs: 0, bytes: bytes as u64 };
+        let quota = self.check_tenants(&self.policy(self.jobs[index].queue), more, None);
+        !self.is_short_of_memory() && quota != Err(Refusal::TenantFull)
+    }
+}
+
+fn earlier_attempts(job: &Job) -> u64 {
+    u64::from(job.nacks) + u64::from(job.additional_deliveries)
+}
