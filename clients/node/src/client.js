@@ -1,9 +1,11 @@
 // The client: jobs as calls.
 
+import { StringDecoder } from 'node:string_decoder';
+
 import { Cluster } from './cluster.js';
 import { listDeadLetters } from './dead-letters.js';
 import { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } from './errors.js';
-import { end, fields, schedule } from './replies.js';
+import { end, fields, isUnknownForm, schedule } from './replies.js';
 import { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } from './words.js';
 
 // Keys of what the worker shares with the client. They are not exported from the package.
@@ -15,6 +17,8 @@ export const ROUTE = Symbol('route');
 const LONGEST_WAIT = 30_000;
 /** Longest wait of one WAITJOB, so that `Infinity` works as a timeout. */
 const LONGEST_WAITJOB = 86_400_000;
+/** The limit of WORKING PROGRESS. */
+const MAX_PROGRESS_BYTES = 1024;
 
 export class Job {
   #disque;
@@ -24,7 +28,7 @@ export class Job {
     const told = new Map();
     for (let n = 0; n < rest.length; n += 2) told.set(String(rest[n]), rest[n + 1]);
     this.#disque = disque;
-    this.#state = { node, controller: undefined, released: undefined, onRelease: undefined };
+    this.#state = { node, controller: undefined, released: undefined, onRelease: undefined, onProgress: undefined };
     this.id = String(id);
     this.queue = String(queue);
     this.body = body;
@@ -65,6 +69,11 @@ export class Job {
 
   working(options) {
     return this.#disque.working(this.id, { ...this.#options(), ...options });
+  }
+
+  progress(text) {
+    const cut = new StringDecoder().write(Buffer.from(String(text)).subarray(0, MAX_PROGRESS_BYTES));
+    this.#state.onProgress?.(cut);
   }
 
   #options() {
@@ -258,9 +267,17 @@ export class Disque {
     return count;
   }
 
-  async working(id, { lease, [ROUTE]: route } = {}) {
-    const words = lease === undefined ? ['WORKING', id] : ['WORKING', id, 'FOR', duration(lease)];
-    return 1000 * Number(await this.#send(words, { repeatable: true, ...route }));
+  async working(id, { lease, progress, token, [ROUTE]: route } = {}) {
+    const words = ['WORKING', id, ...fence(token)];
+    if (lease !== undefined) words.push('FOR', duration(lease));
+    if (progress !== undefined) words.push('PROGRESS', String(progress));
+    try {
+      return 1000 * Number(await this.#send(words, { repeatable: true, ...route }));
+    } catch (error) {
+      // Older servers do not take TOKEN together with FOR.
+      if (!token || !isUnknownForm(error)) throw error;
+      return this.working(id, { lease, progress, [ROUTE]: route });
+    }
   }
 
   enqueue(...ids) {
@@ -365,7 +382,7 @@ export class Disque {
   }
 }
 
-/** Only jobs of groups have tokens. */
+/** Older servers give tokens only to jobs of groups. */
 function fence(token) {
   return token ? ['TOKEN', token] : [];
 }

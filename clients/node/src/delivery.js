@@ -16,6 +16,7 @@ import { textOrBytes } from './words.js';
  * @property {AbortController} [controller]
  * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself.
  * @property {() => void} [onRelease]
+ * @property {(text: string) => void} [onProgress]
  * @typedef {object} Context
  * @property {import('./client.js').Disque} disque
  * @property {(error: unknown, job: Job) => void} report
@@ -67,6 +68,7 @@ export class Delivery {
     this.#context = context;
     this.#lease = new Lease(context.disque[CLUSTER], this, context.renewInterval);
     this.#state.onRelease = () => this.#lease.stop();
+    this.#state.onProgress = (text) => this.#lease.report(text);
   }
 
   get node() {

@@ -44,6 +44,10 @@ export interface AddOptions {
   ttl?: number;
   /** On how many nodes it is. */
   replicate?: number;
+  /** Dead-letter it after so many failed attempts, whatever the queue's policy says; 0 is no limit. */
+  maxDeliveries?: number;
+  /** Instead of the queue's `backoff`. */
+  backoff?: Backoff;
   /** Refuse it if the queue has so many. */
   maxLength?: number;
   /** Do not wait for copies. */
@@ -107,8 +111,7 @@ export interface Policy {
   retry?: number | string;
   ttl?: number | string;
   replicate?: number | 'default';
-  /** The first and the longest delay between attempts: `[10_000, 3_600_000]` or `10s..1h`. */
-  backoff?: [number, number] | number | string;
+  backoff?: Backoff;
   maxDeliveries?: number;
   deadQueue?: string;
   deadTtl?: number | string;
@@ -163,6 +166,17 @@ export interface End {
   result?: Buffer;
 }
 
+/** The first and the longest delay between attempts: `[10_000, 3_600_000]` or `10s..1h`. */
+export type Backoff = [number, number] | number | string;
+
+export interface WorkingOptions {
+  lease?: number;
+  /** Up to 1,024 bytes that `show` reports until the attempt ends. */
+  progress?: string;
+  /** The token of the job: refused with STALE if another worker has got the job since. */
+  token?: number;
+}
+
 export interface NackOptions {
   /** The token of the job: refused with STALE if another worker has got the job since. */
   token?: number;
@@ -185,7 +199,7 @@ export interface Job {
   readonly additionalDeliveries: number;
   /** 1 when it is delivered for the first time. */
   readonly attempt: number;
-  /** Grows with each delivery in the job's group; 0 without a group. `ack` and `nack` show it to the server. */
+  /** Grows with each delivery of the job, or in its group. `ack`, `nack` and `working` show it to the server. */
   readonly token: number;
   readonly attributes: Record<string, string>;
   /** In a worker, aborts with a `JobAborted` when the handler should end. */
@@ -194,7 +208,12 @@ export interface Job {
   json(): any;
   ack(): Promise<number>;
   nack(options?: NackOptions): Promise<number>;
-  working(options?: { lease?: number }): Promise<number>;
+  working(options?: WorkingOptions): Promise<number>;
+  /**
+   * Reports progress for `show` and the dashboard, without waiting. The job's worker sends the latest text about half a second
+   * later, cut to 1,024 bytes. Without a worker, use `working({ progress })`.
+   */
+  progress(text: string): void;
 }
 
 /**
@@ -240,7 +259,7 @@ export class Disque {
   /** Gives jobs back that could not be done. */
   nack(ids: string | string[], options?: NackOptions): Promise<number>;
   /** Asks for more time for a job, `lease` or its `retry`; how much there is now. */
-  working(id: string, options?: { lease?: number }): Promise<number>;
+  working(id: string, options?: WorkingOptions): Promise<number>;
   /** Queues jobs now, whatever they wait for. */
   enqueue(...ids: (string | string[])[]): Promise<number>;
   /** How many jobs of a queue wait on one node. */

@@ -1,13 +1,15 @@
 // Renews the lease of a running job, and finds out when the job was cancelled or the lease is lost.
 
 import { Refused } from './errors.js';
-import { fields } from './replies.js';
+import { fields, isUnknownForm } from './replies.js';
 import { startTimer } from './timing.js';
 
 /** @typedef {import('./connection.js').Address} Address */
 
 /** Shorter jobs cost no WORKING. The reply to the first one gives the length of the lease. */
 const FIRST_RENEWAL = 400;
+/** Progress reports within this time share one renewal. */
+const PROGRESS_DELAY = 400;
 /** The longest wait after a renewal that failed. */
 const RETRY = 500;
 /** The lease counts as lost after this time if no node ever confirms its length. */
@@ -41,7 +43,14 @@ export class Lease {
   #isLate = false;
   #isFailing = false;
   #isStopped = false;
+  /** @type {string | undefined} The handler's latest report, which every renewal carries. */
+  #progress;
+  /** Options of WORKING that an older server has refused. @type {string[]} */
+  #lacking = [];
+  /** @type {NodeJS.Timeout | undefined} */
   #next;
+  /** When `#next` fires; in the past during a renewal. */
+  #due = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #expiry;
   /** @type {AbortController | undefined} Created by the first renewal, because it costs more than a short job. */
@@ -56,7 +65,21 @@ export class Lease {
     this.#cluster = cluster;
     this.#holder = holder;
     this.#interval = interval;
-    this.#next = startTimer(() => this.#renew(), Math.min(FIRST_RENEWAL, interval));
+    this.#renewIn(Math.min(FIRST_RENEWAL, interval));
+  }
+
+  /** Brings the next renewal forward, for a progress report. @param {string} text */
+  report(text) {
+    this.#progress = text;
+    if (this.#due > performance.now() + PROGRESS_DELAY) this.#renewIn(PROGRESS_DELAY);
+  }
+
+  /** @param {number} ms */
+  #renewIn(ms) {
+    clearTimeout(this.#next);
+    if (this.#isStopped) return;
+    this.#due = performance.now() + ms;
+    this.#next = startTimer(() => this.#renew(), ms);
   }
 
   /** No WORKING is sent after this. One that followed a NACK would take the job out of its queue. */
@@ -71,6 +94,7 @@ export class Lease {
     if (!this.#stopping) this.#expireIn(ASSUMED_LEASE);
     this.#stopping ??= new AbortController();
     let wait = this.#interval;
+    const reported = this.#progress;
     try {
       await this.#renewAnywhere();
       this.#isFailing = false;
@@ -85,10 +109,11 @@ export class Lease {
       this.#isFailing = true;
       if (!(error instanceof Refused)) wait = Math.min(wait, RETRY);
     }
-    if (!this.#isStopped) this.#next = startTimer(() => this.#renew(), Math.min(wait, (this.#length || Infinity) / 3));
+    if (this.#progress !== reported) wait = Math.min(wait, PROGRESS_DELAY);
+    this.#renewIn(Math.min(wait, (this.#length || Infinity) / 3));
   }
 
-  /** Only nodes with a replica can renew. Rejects with NOJOB or STALE only if every node answers so. */
+  /** Rejects with NOJOB or STALE only if every node answers so: a node says that too if it cannot reach a holder. */
   async #renewAnywhere() {
     let failure;
     for (const node of this.#cluster.nodes(this.#holder.node)) {
@@ -109,24 +134,41 @@ export class Lease {
    * @returns {Promise<void>}
    */
   async #renewAt(node) {
-    const { id, token } = this.#holder;
-    const send = (/** @type {(string | number)[]} */ ...words) => this.#cluster.sendTo(node, words, this.#stopping?.signal);
-    const fence = token ? ['TOKEN', token] : [];
+    const { id } = this.#holder;
     try {
-      // Servers up to 0.2.0 do not accept FOR and TOKEN together.
-      const seconds = await send('WORKING', id, ...(this.#isLate ? ['FOR', `${this.#length}ms`] : fence));
+      const seconds = await this.#working(node);
       if (!this.#isLate) this.#length = 1000 * Number(seconds);
       this.#expireIn(this.#length ?? 0);
     } catch (error) {
       if (this.#isLate || !hasCode(error, 'TOOLATE') || !isAtLeastOnce(id)) throw error;
       if (this.#length === undefined) {
-        const shown = fields(await send('SHOW', id).catch(() => null));
+        const shown = fields(await this.#cluster.sendTo(node, ['SHOW', id], this.#stopping?.signal).catch(() => null));
         this.#length = shown ? 1000 * Math.max(1, Number(shown.retry)) : ASSUMED_LEASE;
         // A longer time belongs to the lease of another worker.
         this.#expireIn(Math.min(this.#length, shown?.['next-requeue-within'] ?? Infinity));
       }
       this.#isLate = true;
       await this.#renewAt(node);
+    }
+  }
+
+  /**
+   * @param {Address} node
+   * @returns {Promise<unknown>}
+   */
+  async #working(node) {
+    const { id, token } = this.#holder;
+    const all = { TOKEN: token || undefined, FOR: this.#isLate ? `${this.#length}ms` : undefined, PROGRESS: this.#progress };
+    const options = Object.entries(all).filter(([name, value]) => value !== undefined && !this.#lacking.includes(name));
+    try {
+      return await this.#cluster.sendTo(node, ['WORKING', id, ...options.flat().map(String)], this.#stopping?.signal);
+    } catch (error) {
+      // Older servers know no PROGRESS, and do not take TOKEN together with FOR.
+      const dispensable = this.#isLate ? ['PROGRESS', 'TOKEN'] : ['PROGRESS'];
+      const refused = dispensable.find((name) => options.some(([sent]) => sent === name));
+      if (!refused || !isUnknownForm(error)) throw error;
+      this.#lacking.push(refused);
+      return this.#working(node);
     }
   }
 

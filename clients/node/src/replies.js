@@ -1,5 +1,10 @@
 // Replies of the server as objects.
 
+import { Refused } from './errors.js';
+
+/** Whether the server does not know an option of the command. @param {unknown} error */
+export const isUnknownForm = (error) => error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
+
 /**
  * @param {any} value
  * @returns {any}

@@ -32,6 +32,9 @@ export function encodeBody(value) {
   return body;
 }
 
+/** @param {import('./index.d.ts').Backoff | undefined} value */
+const backoff = (value) => (value === undefined || typeof value === 'string' ? value : [value].flat().map(duration).join('..'));
+
 /**
  * The options of ADDJOB, except for attributes.
  *
@@ -46,6 +49,7 @@ export function jobOptions(options) {
   }
   const time = at === undefined ? undefined : new Date(at).toISOString();
   const values = { AT: time, REPLICATE: replicate, MAXLEN: maxLength, DEDUP: key, PRIORITY: priority, GROUP: group };
+  Object.assign(values, { MAXDELIVERIES: options.maxDeliveries, BACKOFF: backoff(options.backoff) });
   for (const [name, value] of Object.entries(values)) {
     if (value !== undefined) words.push(name, value);
   }

@@ -33,17 +33,50 @@ async function extended(holder, id, count) {
 }
 
 describe('leases', { concurrency: true, timeout: 60_000 }, () => {
-  test('a job that starts after half of its TTL runs once', async (t) => {
+  test('a job that starts after half of its TTL keeps its lease', async (t) => {
     const { address, disque } = await single(t);
-    let runs = 0;
-    const { stop } = work(t, address, { q: () => (runs++, sleep(2000)) });
-    await disque.add('q', 'x', { ttl: 10_000, delay: 5100, retry: 1000 });
-    await allDone(disque);
+    const id = await disque.add('q', 'x', { ttl: 16_000, retry: 600_000 });
+    await eventually(async () => (await disque.show(id)).ttl < 8, 'half of the TTL is over');
+    const [started, finish] = [latch(), latch()];
+    const { errors, stop } = work(t, address, { q: (job) => (started.resolve(job), finish) }, OFTEN);
+    const job = await started;
+    await assert.rejects(job.working(), { code: 'TOOLATE' });
+    await extended(disque, id, 3);
+    assert.deepEqual(errors, []);
+    finish.resolve();
     await stop();
-    assert.equal(runs, 1);
   });
 
-  test('after TOOLATE, renewals name the length of the lease', async (t) => {
+  test('the latest progress is shown', async (t) => {
+    const { address, disque } = await single(t);
+    const id = await disque.add('q', 'x');
+    const [started, finish] = [latch(), latch()];
+    // Only the first renewal comes by itself.
+    const { errors, stop } = work(t, address, { q: (job) => (started.resolve(job), finish) }, { renewInterval: 600_000 });
+    const job = await started;
+    for (let step = 0; step <= 10_000; step++) job.progress(`${step} rows`);
+    await eventually(async () => (await disque.show(id)).progress === '10000 rows', 'the last report is shown');
+    job.progress('€'.repeat(400));
+    await eventually(async () => (await disque.show(id)).progress === '€'.repeat(341), 'a long report is cut');
+    assert.equal(await renewals(disque), 2);
+    await job.working({ progress: 'direct' });
+    assert.equal((await disque.show(id)).progress, 'direct');
+    finish.resolve();
+    await stop();
+    assert.deepEqual(errors, []);
+  });
+
+  test('a job has its own attempts and backoff', async (t) => {
+    const { address, disque } = await single(t);
+    const id = await disque.add('q', 'x', { maxDeliveries: 3, backoff: [10, 20] });
+    assert.equal((await disque.show(id)).backoff, '10ms..20ms');
+    const { errors, stop } = work(t, address, { q: () => Promise.reject(new Error('always')) });
+    await eventually(async () => (await disque.length('q.dead')) === 1, 'the job is dead');
+    await stop();
+    assert.equal(errors.length, 3);
+  });
+
+  test('after TOOLATE, renewals name the length of the lease and the token', async (t) => {
     const { server, disque } = await single(t);
     await disque.command('QCONF', 'SET', 'old', 'working-limit', '1ms');
     await disque.add('q', 'x', { retry: 600_000 });
@@ -64,7 +97,7 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     t.after(() => proxy.close());
     const finish = latch();
     const { errors, stop } = work(t, `127.0.0.1:${proxy.address().port}`, { q: () => finish }, OFTEN);
-    await eventually(() => sent.split('FOR\r\n$8\r\n600000ms').length > 3, 'the lease is renewed three times');
+    await eventually(() => sent.split('TOKEN\r\n$1\r\n1\r\n$3\r\nFOR\r\n$8\r\n600000ms').length > 3, 'the lease is renewed three times');
     finish.resolve();
     await stop();
     assert.deepEqual(errors, []);

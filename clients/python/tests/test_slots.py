@@ -119,6 +119,46 @@ class Threads(ServerTest):
         id = self.disque.add("q", "x", retry=7)
         self.assertTrue(any(f'"WORKING" "{id}"' in line and '"FOR" "7"' in line for line in monitor))
 
+    def test_a_job_that_starts_after_half_of_its_ttl_keeps_its_lease(self):
+        id = self.disque.add("q", "x", ttl=16, retry=600)
+        eventually(lambda: self.disque.show(id)["ttl"] < 8, "half of the TTL is over")
+        worker = self.make_worker()
+        worker.on("q")(self.hang)
+        self.start(worker)
+        job = self.next_event()
+        self.assertRaises(disque.TooLate, self.disque.working, id)
+        left = []
+
+        def is_extended():
+            job.progress(f"look {len(left)}")
+            left.append(self.disque.show(id)["next-requeue-within"])
+            return left[-1] > min(left)
+
+        eventually(is_extended, "the lease is extended")
+        self.assertIsNone(job.cancellation.reason)
+
+    def test_the_latest_progress_is_shown(self):
+        worker = self.make_worker()
+        worker.on("q")(self.hang)
+        self.start(worker)
+        id = self.disque.add("q", "x")
+        job = self.next_event()
+        for step in range(10_001):
+            job.progress(f"{step} rows")
+        eventually(lambda: self.disque.show(id).get("progress") == "10000 rows", "the last report is shown")
+        job.progress("€" * 400)
+        eventually(lambda: self.disque.show(id).get("progress") == "€" * 341, "a long report is cut")
+        self.assertLess(statistic(self.disque, "commandstats", "cmdstat_working"), 1000)
+
+    def test_a_job_has_its_own_attempts_and_backoff(self):
+        id = self.disque.add("q", "x", max_deliveries=3, backoff=(0.01, 0.02))
+        self.assertEqual(self.disque.show(id)["backoff"], "10ms..20ms")
+        worker = self.make_worker()
+        worker.on("q")(lambda job: 1 / 0)
+        self.start(worker)
+        eventually(lambda: self.disque.dead_letters("q"), "the job is dead")
+        self.assertEqual(self.disque.dead_letters("q")[0].deliveries, 3)
+
     def raw_monitor(self):
         connection = self.enter(socket.create_connection(("127.0.0.1", self.node.port), PATIENCE))
         connection.sendall(b"MONITOR\r\n")

@@ -121,7 +121,7 @@ class AsyncSlots:
         timer = asyncio.get_running_loop().call_later(limit, delivery.abort, "time-limit") if limit < math.inf else None
         try:
             while not delivery.handler.done() and time.monotonic() < delivery.abandon_at:
-                if (until_renewal := delivery.lease.due - time.monotonic()) > 0:
+                if (until_renewal := delivery.due - time.monotonic()) > 0:
                     await asyncio.wait([delivery.handler], timeout=min(until_renewal, WAIT))
                 else:
                     await self._run(delivery.renew(self._core))

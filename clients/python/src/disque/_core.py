@@ -44,6 +44,8 @@ class AddOptions(TypedDict, total=False):
     keep: float | None
     priority: int | None
     group: str | None
+    max_deliveries: int | None
+    backoff: tuple[float, float] | float | str | None
 
 
 class Core:
@@ -197,9 +199,12 @@ class Core:
             raise Unsupported("this server keeps no dead jobs: acknowledge the job, and add it to a queue of your own")
         return (yield from self.on_jobs("NACK", ids, repeatable=False))
 
-    def working(self, id: str, lease: float | None, token: int = 0, node: Address | None = None) -> Call[float]:
+    def working(
+        self, id: str, lease: float | None, token: int = 0, node: Address | None = None, progress: str | None = None
+    ) -> Call[float]:
         words: list[Word] = ["WORKING", id, *_fence(token)]
         words += ["FOR", duration(lease)] if lease is not None else []
+        words += ["PROGRESS", progress] if progress is not None else []
         return float((yield from self.command(words, repeatable=True, node=node)))
 
     def fields(self, words: Sequence[Word]) -> Call[dict[str, Any] | None]:
@@ -231,7 +236,7 @@ def _merge_waits(pool: Pool, requests: Sequence[Request]) -> Call[None]:
 
 
 def _fence(token: int) -> list[Word]:
-    """Only jobs of groups have tokens."""
+    """Older servers give tokens only to jobs of groups."""
     return ["TOKEN", token] if token else []
 
 
@@ -251,6 +256,8 @@ def option_words(
     keep: float | None = None,
     priority: int | None = None,
     group: str | None = None,
+    max_deliveries: int | None = None,
+    backoff: tuple[float, float] | float | str | None = None,
 ) -> list[Word]:
     """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
     words: list[Word] = ["DEDUP", key] if key is not None else []
@@ -259,9 +266,12 @@ def option_words(
     for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
         if value is not None:
             words += [name, duration(value)]
-    for name, number in (("REPLICATE", replicate), ("MAXLEN", max_len), ("PRIORITY", priority)):
+    for name, number in (("REPLICATE", replicate), ("MAXLEN", max_len), ("PRIORITY", priority), ("MAXDELIVERIES", max_deliveries)):
         if number is not None:
             words += [name, number]
+    if backoff is not None:
+        spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
+        words += ["BACKOFF", "..".join(span if isinstance(span, str) else duration(span) for span in spans)]
     words += ["ASYNC"] if asynchronous else []
     words += ["SYNC"] if sync else []
     for name, text in (attributes or {}).items():

@@ -18,6 +18,8 @@ from .jobs import Job
 FIRST_RENEWAL = 0.4
 #: Renewals are at least this frequent, because they also detect CANCEL.
 RENEWAL_INTERVAL = 2.0
+#: New progress brings a renewal forward, to this long after the last one.
+PROGRESS_INTERVAL = 0.4
 #: The server's limit for ACKJOB's RESULT.
 LONGEST_RESULT = 64 * 1024
 
@@ -37,8 +39,17 @@ class Delivery:
         self.job = job
         self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL)
         self.deadline = time.monotonic() + (time_limit or math.inf)
+        self._last_renewal = time.monotonic()
+
+    @property
+    def due(self) -> float:
+        """When to call `renew`, on the monotonic clock."""
+        if self.job.last_progress == self.lease.progress or self.lease.due == math.inf:
+            return self.lease.due
+        return min(self.lease.due, self._last_renewal + PROGRESS_INTERVAL)
 
     def renew(self, core: Core) -> Call[None]:
+        self.lease.progress, self._last_renewal = self.job.last_progress, time.monotonic()
         if reason := (yield from self.lease.renew(core)):
             self.job.cancellation.set(reason)
 

@@ -28,6 +28,10 @@ class Lease:
         #: The node that knows the job, if the client's usual one does not.
         self._holder: Address | None = None
         self._has_warned = False
+        #: Options of WORKING that an older server has refused.
+        self._lacking: set[str] = set()
+        #: Sent with every renewal.
+        self.progress: str | None = None
         self.token = job.token
         #: When to call `renew`, on the monotonic clock.
         self.due = self._renewed + first_renewal
@@ -61,18 +65,19 @@ class Lease:
         holder, self._holder = self._holder, None
         try:
             return (yield from self._request_at(core, holder))
-        except NoSuchJob:
-            # After a failover, the client may be at a node without a replica.
+        except (NoSuchJob, Stale):
+            # After a failover, the client may be at a node without a replica. That node also answers STALE if it forwards
+            # the command to a holder that is frozen.
             for node in core.pool.topology.members():
                 try:
                     return (yield from self._request_at(core, node))
-                except (NoSuchJob, ReplyLost, Unreachable):
+                except (NoSuchJob, Stale, ReplyLost, Unreachable):
                     continue
             raise
 
     def _request_at(self, core: Core, node: Address | None) -> Call[float]:
         try:
-            seconds = yield from core.working(self._id, self._seconds if self._is_late else None, self.token, node)
+            seconds = yield from self._working(core, node)
         except TooLate:
             if self._is_late:
                 raise
@@ -82,6 +87,19 @@ class Lease:
             return (yield from self._request_at(core, node))
         self._holder = node
         return seconds
+
+    def _working(self, core: Core, node: Address | None) -> Call[float]:
+        progress = None if "PROGRESS" in self._lacking else self.progress
+        token = 0 if "TOKEN" in self._lacking else self.token
+        try:
+            return (yield from core.working(self._id, self._seconds if self._is_late else None, token, node, progress))
+        except Refused as error:
+            # Older servers know no PROGRESS, and do not take TOKEN together with FOR.
+            option = "PROGRESS" if progress is not None else "TOKEN" if token and self._is_late else None
+            if not option or not any(text in str(error) for text in ("syntax error", "wrong number of arguments")):
+                raise
+            self._lacking.add(option)
+        return (yield from self._working(core, node))
 
     def _retry_time(self, core: Core) -> Call[float]:
         try:

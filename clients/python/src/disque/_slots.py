@@ -136,7 +136,7 @@ class Slots:
     def _renew(self) -> None:
         while not self._closed.wait(0.1):
             for delivery in list(self._running.values()):
-                if delivery.lease.due <= time.monotonic():
+                if delivery.due <= time.monotonic():
                     with delivery.lock:
                         if self._running.get(delivery.job.id) is delivery:
                             self._disque._run(delivery.renew(self._core))

@@ -97,9 +97,12 @@ class Disque:
         """Gives jobs back that could not be done; see `disque.Disque.nack`."""
         return await self._run(self._core.nack(ids, delay, reason, dead, token))
 
-    async def working(self, id: str, lease: float | None = None) -> float:
-        """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once."""
-        return await self._run(self._core.working(id, lease))
+    async def working(self, id: str, lease: float | None = None, *, progress: str | None = None) -> float:
+        """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once.
+
+        `progress`: up to 1,024 bytes that `show` reports until the attempt ends.
+        """
+        return await self._run(self._core.working(id, lease, progress=progress))
 
     async def enqueue(self, *ids: str) -> int:
         """Queues jobs now, whatever they wait for."""

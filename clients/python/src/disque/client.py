@@ -65,6 +65,9 @@ class Disque:
 
         `priority`: higher numbers go first. `group`: workers do the jobs of a group one after the other, in the order of adding.
 
+        `max_deliveries` and `backoff` override the queue's policy: the job is dead-lettered after so many failed attempts, and
+        waits between them for a delay that doubles within `(first, longest)`.
+
         After `ReplyLost` nobody knows whether the job was added. A job with a key is sent again instead.
         """
         return self._run(self._core.add(queue, body, timeout, options))
@@ -112,9 +115,12 @@ class Disque:
         """
         return self._run(self._core.nack(ids, delay, reason, dead, token))
 
-    def working(self, id: str, lease: float | None = None) -> float:
-        """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once."""
-        return self._run(self._core.working(id, lease))
+    def working(self, id: str, lease: float | None = None, *, progress: str | None = None) -> float:
+        """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once.
+
+        `progress`: up to 1,024 bytes that `show` reports until the attempt ends.
+        """
+        return self._run(self._core.working(id, lease, progress=progress))
 
     def enqueue(self, *ids: str) -> int:
         """Queues jobs now, whatever they wait for."""

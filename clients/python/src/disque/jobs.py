@@ -9,6 +9,9 @@ from typing import Any
 
 from .cancellation import Cancellation
 
+#: The server's limit for WORKING's PROGRESS.
+_LONGEST_PROGRESS = 1024
+
 
 @dataclass(frozen=True)
 class End:
@@ -36,7 +39,7 @@ class Job:
     additional_deliveries: int = 0
     #: What the producer said beside the body.
     attributes: Mapping[str, str] = field(default_factory=dict)
-    #: Grows with each delivery in the job's group; 0 without a group.
+    #: Grows with each delivery of the job, or in its group.
     token: int = 0
 
     @property
@@ -50,6 +53,19 @@ class Job:
         # Not a field, so that comparisons and `dataclasses.asdict` see only what the server sent.
         signal: Cancellation = self.__dict__.get("_cancellation") or self.__dict__.setdefault("_cancellation", Cancellation())
         return signal
+
+    def progress(self, text: str) -> None:
+        """Report progress for `show` and the dashboard, without waiting.
+
+        The job's worker sends the latest text within about a second, cut to 1,024 bytes. Without a worker, use `Disque.working`.
+        """
+        data = str(text).encode(errors="backslashreplace")[:_LONGEST_PROGRESS]
+        self.__dict__["_progress"] = data.decode(errors="ignore")
+
+    @property
+    def last_progress(self) -> str | None:
+        """What `progress` was last given in this process."""
+        return self.__dict__.get("_progress")
 
     @property
     def text(self) -> str:
