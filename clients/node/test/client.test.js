@@ -53,7 +53,7 @@ test('bytes come back as they were, and delays are kept', async (t) => {
   const { disque } = await open(t);
   const begin = performance.now();
   await disque.add('q', Buffer.from([255, 0, 13]), { delay: 300 });
-  assert.deepEqual(await disque.fetch('q', { timeout: 50 }), []);
+  assert.deepEqual(await disque.fetch('other', { timeout: 50 }), []);
   const [job] = await disque.fetch('q');
   assert.deepEqual([...job.body], [255, 0, 13]);
   assert.ok(performance.now() - begin >= 299);
@@ -80,7 +80,9 @@ test('refusals have codes', async (t) => {
   await assert.rejects(disque.add('q', 'x', { maxLength: 1 }), refused('MAXLEN'));
   await assert.rejects(disque.add('q', 'x', { replicate: 3, timeout: 50 }), refused('NOREPL'));
   await assert.rejects(disque.ack('nonsense'), refused('BADID'));
-  await assert.rejects(new Disque('127.0.0.1:1', { rounds: 2 }).fetch('q'), Unreachable);
+  const dead = await start(t);
+  await dead.kill();
+  await assert.rejects(new Disque(dead.address, { rounds: 2 }).fetch('q'), Unreachable);
   const { server } = await open(t, '--requirepass', 'a/b@c');
   const right = new Disque(`disque://:a%2Fb%40c@${server.address}`);
   assert.equal(await right.length('q'), 0);
@@ -96,8 +98,11 @@ test('many wait at once, and a wait that was aborted takes no job', async (t) =>
   assert.equal(new Set((await Promise.all(waiting)).map(([job]) => job.text)).size, 50);
   const abort = new AbortController();
   const aborted = disque.fetch('p', { signal: abort.signal });
-  setTimeout(() => abort.abort(), 50);
+  const blocked = async () => (await disque.queue('p'))?.blocked ?? 0;
+  await eventually(async () => (await blocked()) === 1, 'it waits');
+  abort.abort();
   await assert.rejects(aborted, { name: 'AbortError' });
+  await eventually(async () => (await blocked()) === 0, 'the server has noticed');
   await disque.add('p', 'x');
   assert.equal((await disque.fetch('p')).length, 1);
 });

@@ -92,11 +92,17 @@ export async function cluster(test, count, ...options) {
   const seeds = ports.map((port) => `127.0.0.1:${port}`);
   const servers = await Promise.all(ports.map((port) => new Server(port, ['--cluster-seeds', ...seeds, ...options]).start()));
   test.after(() => Promise.all(servers.map((server) => server.remove())));
+  await members(servers);
+  return servers;
+}
+
+/** Waits until each server has loaded its file and reaches every other. */
+export async function members(servers) {
+  const facts = ['loading:0', `cluster_reachable_nodes:${servers.length - 1}`];
   for (const server of servers) {
     const disque = new Disque(server.address);
-    const size = `cluster_reachable_nodes:${count - 1}`;
-    await eventually(async () => String(await disque.command('INFO', 'cluster')).includes(size), 'the nodes know each other');
+    const isReady = (info) => facts.every((fact) => String(info).split('\r\n').includes(fact));
+    await eventually(async () => isReady(await disque.command('INFO')), 'the nodes know each other');
     disque.close();
   }
-  return servers;
 }

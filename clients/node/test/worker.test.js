@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 
 import { Disque, GiveUp, Refused, TryAgain, Worker } from '../src/index.js';
-import { cluster, eventually, start } from './servers.js';
+import { cluster, eventually, members, start } from './servers.js';
 
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const isEmpty = async (disque) => String(await disque.command('INFO', 'jobs')).includes('registered_jobs:0');
@@ -150,13 +150,19 @@ test('no job is lost while nodes are killed', async (t) => {
     producing--;
   };
   const producers = Promise.all(Array.from({ length: 4 }, produce));
+  const adds = async (more) => {
+    for (const target = confirmed.length + more; confirmed.length < target && producing > 0; ) {
+      const before = confirmed.length + unknown;
+      await eventually(() => confirmed.length + unknown > before || producing === 0, 'an add ends');
+    }
+  };
   while (producing > 0) {
     const node = nodes[kills++ % 3];
-    await pause(500);
+    await adds(count / 8);
     await node.kill();
-    await pause(200);
+    await adds(count / 50);
     await node.start();
-    await pause(1000);
+    await members(nodes);
   }
   await producers;
   await eventually(() => confirmed.every((id) => runs.has(id)), 'every confirmed job is done');

@@ -91,18 +91,23 @@ class Server:
 
 def cluster(count: int, *options: str) -> list[Server]:
     """Servers that know each other."""
-    from disque import Disque
-
     ports = [free_port() for _ in range(count)]
     seeds = [f"127.0.0.1:{port}" for port in ports]
     servers = [Server("--cluster-seeds", *seeds, *options, port=port) for port in ports]
+    await_members(servers)
+    return servers
+
+
+def await_members(servers: list[Server]) -> None:
+    """Waits until each server has loaded its file and reaches every other."""
+    from disque import Disque
+
     for server in servers:
         with Disque(server.address) as disque:
             eventually(
-                lambda: f"cluster_reachable_nodes:{count - 1}" in disque.command("INFO", "cluster").decode(),
+                lambda: {"loading:0", f"cluster_reachable_nodes:{len(servers) - 1}"} <= set(disque.command("INFO").decode().split()),
                 "the nodes know each other",
             )
-    return servers
 
 
 def eventually(holds, what: str) -> None:

@@ -19,7 +19,7 @@ import unittest.mock
 
 import disque
 from disque import asyncio as disque_asyncio
-from servers import Server, cluster, eventually
+from servers import Server, await_members, cluster, eventually
 
 
 @contextlib.contextmanager
@@ -243,14 +243,21 @@ class Kills(unittest.TestCase):
             for thread in producers:
                 thread.start()
             kills = 0
+
+            def await_adds(more: int) -> None:
+                target = len(confirmed) + more
+                while len(confirmed) < target and any(thread.is_alive() for thread in producers):
+                    before = len(confirmed) + unknown
+                    eventually(lambda: len(confirmed) + unknown > before or before == count // 4 * 4, "an add ends")
+
             while any(thread.is_alive() for thread in producers):
                 node = nodes[kills % 3]
-                time.sleep(0.5)
+                await_adds(count // 8)
                 node.kill()
-                time.sleep(0.2)
+                await_adds(count // 50)
                 node.start()
                 kills += 1
-                time.sleep(1)
+                await_members(nodes)
             eventually(lambda: all(id in runs for id in confirmed), "every confirmed job is done")
         twice = {id for id, times in runs.items() if times > 1}
         print(f"{len(confirmed)} confirmed, {unknown} uncertain, {kills} kills, {len(twice)} done twice")
