@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import disque
 import redis
 from disque import asyncio as aio
+from disque._lease import Lease
 from servers import PATIENCE, eventually
 from support import ServerTest, pem, statistic
 
@@ -91,6 +92,21 @@ class FrozenNode(ServerTest):
         nodes[0].process.send_signal(signal.SIGSTOP)
         self.assertEqual(client.length("q"), 0)
         client.add("q", "x", replicate=1)
+
+    def test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder(self):
+        nodes = self.cluster()
+        first, client = self.client(nodes[0]), self.client(nodes[1], reply_timeout=3)
+        for _ in range(40):
+            first.add("q", "x", replicate=2, retry=600)
+        jobs = [job for job in first.fetch("q", count=40) if not client.show(job.id)]
+        nodes[0].process.send_signal(signal.SIGSTOP)
+        # The ID of a job decides which holder runs a forwarded command.
+        for job in jobs:
+            try:
+                client.command("WORKING", job.id, "TOKEN", job.token)
+            except disque.Stale:
+                break
+        self.assertIsNone(client._run(Lease(job, 0).renew(client._core)))
 
     def test_a_large_write_to_a_frozen_node_times_out(self):
         server = self.server()

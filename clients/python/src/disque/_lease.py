@@ -66,8 +66,8 @@ class Lease:
         try:
             return (yield from self._request_at(core, holder))
         except (NoSuchJob, Stale):
-            # After a failover, the client may be at a node without a replica. That node also answers STALE if it forwards
-            # the command to a holder that is frozen.
+            # After a failover, the client may be at a node without a replica. That node also answers STALE if it
+            # forwards the command to a holder that is frozen.
             for node in core.pool.topology.members():
                 try:
                     return (yield from self._request_at(core, node))
