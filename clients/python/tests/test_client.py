@@ -5,6 +5,7 @@ import socket
 import threading
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import disque
 from disque import asyncio as disque_asyncio
@@ -82,6 +83,14 @@ class Blocking(unittest.TestCase):
         self.assertEqual(self.disque.call("sums", "1 2"), b"3")
         worker.join()
         self.assertIsNone(self.disque.call("sums", "nobody", timeout=0.05))
+
+    def test_a_call_fails_if_its_job_is_lost(self) -> None:
+        with ThreadPoolExecutor() as threads, disque.Disque(self.server.address, rounds=20) as caller:
+            call = threads.submit(caller.call, "q", "x", timeout=600)
+            eventually(lambda: b"blocked_clients:1" in self.disque.command("INFO"), "the call waits")
+            self.server.kill()
+            self.server.start()
+            self.assertRaisesRegex(disque.JobFailed, "unknown", call.result)
 
     def test_refusals_have_types(self) -> None:
         self.disque.add("q", "x")

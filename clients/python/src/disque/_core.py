@@ -172,6 +172,9 @@ class Core:
         [end] = yield from self.wait([id], timeout, kept=bool(given["keep"]))
         if end.state == "done" and end.reason not in ("acknowledged", "distributed"):
             raise JobFailed(id, end.reason)
+        # Without KEEP, a job that succeeded is unknown too.
+        if end.state == "unknown" and given["keep"]:
+            raise JobFailed(id, "unknown")
         return end.result
 
     def on_jobs(self, name: str, ids: Sequence[str], *, repeatable: bool = True) -> Call[int]:

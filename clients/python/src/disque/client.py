@@ -96,7 +96,7 @@ class Disque:
     def call(self, queue: str, body: str | bytes, *, timeout: float = 30.0, **options: Unpack[AddOptions]) -> bytes | None:
         """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if nothing came in time.
 
-        Raises `JobFailed` if the job is dead-lettered, expires or is cancelled.
+        Raises `JobFailed` if the job is dead-lettered, expires, is cancelled or is lost.
         """
         return self._run(self._core.call(queue, body, timeout, options))
 
