@@ -45,12 +45,13 @@ class CeleryBroker(unittest.TestCase):
         return next(float(line.split()[1]) for line in self.done.read_text().splitlines() if line.split()[0] == what)
 
     def test_a_thousand_tasks_and_later_ones_are_done_once_each(self) -> None:
+        # Unread results would pile up in the reply queue, ahead of those that other tests wait for.
         begin = time.time()
         for number in range(1000):
-            self.app.work.delay(f"now-{number}")
+            self.app.work.apply_async((f"now-{number}",), ignore_result=True)
         # Later than the lease of two seconds, after which a worker that held them would lose them.
         for number in range(100):
-            self.app.work.apply_async((f"later-{number}",), countdown=5)
+            self.app.work.apply_async((f"later-{number}",), countdown=5, ignore_result=True)
         wanted = {f"now-{number}": 1 for number in range(1000)} | {f"later-{number}": 1 for number in range(100)}
         eventually(lambda: wanted.keys() <= self.counts().keys(), "all are done")
         # What would be delivered again is neither waiting nor with a worker any more.
