@@ -4,10 +4,19 @@
 //! address, so nodes that know no instance IDs skip it. An announced IPv6 address of more than 30 characters leaves no room.
 
 use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
 
 use super::header::is_announcing_heartbeat;
 
 const INSTANCE_AT: usize = 87;
+
+/// The first 32 bits of the ID of a process that runs on a restored backup.
+const RESTORED: u64 = 0xfffe_fdfc << 32;
+
+/// The file beside a node table that marks it as restored, until the cluster has accepted the node.
+pub(crate) fn restored_file(nodes_file: &Path) -> PathBuf {
+    nodes_file.with_added_extension("restored")
+}
 
 /// A random number that a process draws when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +27,15 @@ impl InstanceId {
     pub(crate) fn of(frame: &[u8]) -> Option<InstanceId> {
         let bytes = has_place(frame).then(|| frame[INSTANCE_AT..].first_chunk())??;
         NonZeroU64::new(u64::from_be_bytes(*bytes)).map(InstanceId)
+    }
+
+    /// The same ID for a process that runs on a restored backup.
+    pub(crate) fn restored(self) -> InstanceId {
+        InstanceId(NonZeroU64::MIN | RESTORED | (self.0.get() & u64::from(u32::MAX)))
+    }
+
+    pub(crate) fn is_restored(self) -> bool {
+        self.0.get() >> 32 == RESTORED >> 32
     }
 
     pub(super) fn put(self, frame: &mut [u8]) {

@@ -14,6 +14,10 @@ pub(crate) enum LinkNote<'a> {
     Hostname(&'a [u8]),
     /// The sender closes the link because another process has the receiver's node ID.
     DuplicateId,
+    /// The port that the sender's TLS clients use; 0 if it is the client port again.
+    TlsPort(u16),
+    /// The sender closes the link because the process that had the receiver's node ID may still be alive.
+    Unconfirmed,
 }
 
 impl<'a> LinkNote<'a> {
@@ -27,6 +31,8 @@ impl<'a> LinkNote<'a> {
         match u16::from(*note_kind) {
             kind::HOSTNAME => Some(LinkNote::Hostname(payload)),
             kind::DUPLICATEID => Some(LinkNote::DuplicateId),
+            kind::TLSPORT => Some(LinkNote::TlsPort(u16::from_le_bytes(*payload.first_chunk()?))),
+            kind::UNCONFIRMED => Some(LinkNote::Unconfirmed),
             _ => None,
         }
     }
@@ -37,6 +43,10 @@ impl<'a> LinkNote<'a> {
                 put_with_length(kind::HOSTNAME, out, |out| out.extend_from_slice(name))
             }
             LinkNote::DuplicateId => put_with_length(kind::DUPLICATEID, out, |_| {}),
+            LinkNote::TlsPort(port) => {
+                put_with_length(kind::TLSPORT, out, |out| out.extend_from_slice(&port.to_le_bytes()))
+            }
+            LinkNote::Unconfirmed => put_with_length(kind::UNCONFIRMED, out, |_| {}),
         }
     }
 }
@@ -51,7 +61,12 @@ mod tests {
     fn notes_go_only_to_peers_that_can_skip_them() {
         let (sender, features) = (NodeId::from_bytes([1; 20]), Some(Features::OURS));
         let header = Header { sender, ip: None, port: 1, bus_port: None, leaving: false, features };
-        for note in [LinkNote::Hostname(b"a.example"), LinkNote::DuplicateId] {
+        for note in [
+            LinkNote::Hostname(b"a.example"),
+            LinkNote::DuplicateId,
+            LinkNote::TlsPort(7712),
+            LinkNote::Unconfirmed,
+        ] {
             let mut writer = FrameWriter::new();
             for peer in [None, Some(Features::BATCH)] {
                 writer.set_features(peer);

@@ -49,7 +49,7 @@ pub use error::{BatchFault, BusError};
 pub(crate) use extension::Extension;
 pub use frame::{FrameReader, MAX_FRAME_LEN};
 pub use header::{Features, Header};
-pub(crate) use instance::InstanceId;
+pub(crate) use instance::{InstanceId, restored_file};
 pub(crate) use link_note::LinkNote;
 pub use message::{Counts, Gossip, MAX_JOBS, Message, Notice, Totals, holders_digest};
 pub use nodes_conf::{NodeFlags, NodeLine, NodesConf, NodesConfError};

@@ -13,7 +13,7 @@ use super::manifest::Role;
 use super::verify::Backup;
 use super::{Terminal, VALID, say, shown};
 use crate::aof::{FileLayer as _, Names};
-use crate::bus::{EXCLUSIVE_NAME_PREFIX, NodeFlags, NodesConf, cluster_name_file};
+use crate::bus::{EXCLUSIVE_NAME_PREFIX, NodeFlags, NodesConf, cluster_name_file, restored_file};
 use crate::disk::OsFiles;
 
 /// The directory inside the target in which the files are prepared.
@@ -49,8 +49,10 @@ pub(super) fn restore(
     if let Some(name) = &cluster_name {
         write(&staging.join(&backup.nodes_name), &without_addresses(&backup.nodes).to_string())?;
         write(&staging.join(&name_file), &format!("{name}\n"))?;
+    } else if backup.nodes.nodes.len() > 1 {
+        write(&restored_file(&staging.join(&backup.nodes_name)), "")?;
     }
-    install(&staging, to, &name_file)?;
+    install(&staging, to, &backup.nodes_name)?;
     say(terminal, &advice(&backup, to, cluster_name.as_deref())).map(|()| VALID)
 }
 
@@ -90,11 +92,11 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Moves the prepared files into place, the cluster name first: without it the node could join the original cluster.
-fn install(staging: &Path, to: &Path, name_file: &str) -> io::Result<()> {
+/// Moves the prepared files into place, the node table last: without the files beside it, the node could join the original cluster.
+fn install(staging: &Path, to: &Path, nodes_name: &str) -> io::Result<()> {
     let owner = fs::metadata(to)?;
     let mut names = OsFiles::new(staging)?.list()?;
-    names.sort_by_key(|name| name != name_file);
+    names.sort_by_key(|name| name == nodes_name);
     for name in names {
         // Lets root restore into the directory of the server's user. Other users cannot give files away, and need not.
         let _ = chown(staging.join(&name), Some(owner.uid()), Some(owner.gid()));
@@ -118,7 +120,8 @@ fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
              cluster-seeds or disque --cluster create before you start workers."
         ),
         None => {
-            "It rejoins its cluster, so the original node must be stopped. For a copy, use --separate NAME."
+            "It rejoins its cluster, so the original node must be stopped. At a new address, running members need a CLUSTER MEET \
+             with it. For a copy, use --separate NAME."
                 .to_owned()
         }
     }];

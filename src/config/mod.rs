@@ -92,6 +92,14 @@ impl Configuration {
         announced(self.port, self.tls_port)
     }
 
+    /// The port that TLS clients are told, if it is not the announced client port.
+    pub(crate) fn separate_tls_port(&self) -> Option<u16> {
+        // A mapped client port says nothing about how the TLS port is mapped.
+        let is_separate = self.port != 0 && self.cluster_announce_port == 0;
+        let port = announced(self.cluster_announce_tls_port, if is_separate { self.tls_port } else { 0 });
+        (port != 0).then_some(port)
+    }
+
     /// Where a file is whose path an operator gave: relative paths start from `dir`.
     pub fn path_of(&self, path: &Path) -> PathBuf {
         self.dir.path().join(path)

@@ -281,6 +281,9 @@ parameters! {
         ClusterAnnouncePort = "cluster-announce-port", cluster_announce_port: u16 = 0, AtRunTime,
             in 0..=u64::from(MAX_CLIENT_PORT);
 
+        /// The port that HELLO gives TLS clients; 0 means cluster-announce-port if that is set, else tls-port.
+        ClusterAnnounceTlsPort = "cluster-announce-tls-port", cluster_announce_tls_port: u16 = 0, AtRunTime;
+
         /// The bus port to announce; 0 means the one that this node listens on.
         ClusterAnnounceBusPort = "cluster-announce-bus-port", cluster_announce_bus_port: u16 = 0, AtRunTime;
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use super::bus::Members;
 use super::client::{About, Awaited, Client, Closing, Hold, ReplyMode};
 use super::stream::Stream;
 use crate::acl::User;
 use crate::command::CommandSpec;
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
+use crate::config::Configuration;
 use crate::engine::{ClientId, Effects, HandedJob, HelloNode, JobDetails, JobRow, Reply};
 use crate::resp::{Output, Value, write};
 use crate::types::{NodeId, UnixMillis};
@@ -185,21 +187,29 @@ impl Clients {
         });
     }
 
-    /// Writes the reply to HELLO, with the host names that nodes announce in place of their addresses.
+    /// Writes the reply to HELLO, with the host names that nodes announce, and for a TLS client with their TLS ports.
     #[cold]
-    pub(crate) fn reply_hello<'a>(
+    pub(super) fn reply_hello(
         &mut self,
         id: ClientId,
         (me, nodes): (&NodeId, &[HelloNode]),
-        hostname: &dyn Fn(&NodeId) -> Option<&'a str>,
+        members: &Members,
+        config: &Configuration,
         acting: u32,
-        port: u16,
     ) {
+        let own = Some(config.cluster_announce_hostname.as_str()).filter(|name| !name.is_empty());
+        let hostname = |id: &NodeId| if id == me { own } else { members.hostname(id) };
         self.answer(id, acting, |client| {
-            let context =
-                ReplyContext { protocol: client.protocol, local_ip: client.stream.local_ip(), port };
+            let mut nodes = nodes.to_vec();
+            for node in nodes.iter_mut().filter(|_| matches!(client.stream, Stream::Tls(_))) {
+                let port =
+                    if node.id == *me { config.separate_tls_port() } else { members.tls_port(&node.id) };
+                node.port = port.unwrap_or(node.port);
+            }
+            let (protocol, local_ip) = (client.protocol, client.stream.local_ip());
+            let context = ReplyContext { protocol, local_ip, port: config.client_port() };
             move |output: &mut Output| {
-                reply::hello(me, nodes, hostname, &context).encode(context.protocol, output.bytes_mut())
+                reply::hello(me, &nodes, &hostname, &context).encode(protocol, output.bytes_mut())
             }
         });
     }

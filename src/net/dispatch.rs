@@ -143,11 +143,15 @@ impl Server {
 
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         match spec.runs {
+            Runs::InEngine(_) if waiting != Waiting::Allowed => {
+                if !self.begin_lookup(slot, spec, &args, waiting) {
+                    self.run_judged(slot, spec, args, waiting);
+                }
+            }
             Runs::InEngine(parse) if spec.index == command::WORKING_INDEX => {
                 self.run_working(slot, parse, args, waiting)
             }
             Runs::InEngine(parse) => match parse(args) {
-                Ok(request) if waiting != Waiting::Allowed => self.ask_within_limits(slot, request, waiting),
                 Ok(request) => self.ask_engine(slot, request),
                 Err(error) => self.refuse(slot, &error.text()),
             },
@@ -164,6 +168,20 @@ impl Server {
             Err(error) => self.refuse(slot, &error.text()),
         }
         self.engine.context = Default::default();
+    }
+
+    /// Runs a command of the engine within the rights of its user.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn run_judged(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, waiting: Waiting) {
+        let Runs::InEngine(parse) = spec.runs else { unreachable!("the shell's commands name no jobs") };
+        if spec.index == command::WORKING_INDEX {
+            return self.run_working(slot, parse, args, waiting);
+        }
+        match parse(args) {
+            Ok(request) => self.ask_within_limits(slot, request, waiting),
+            Err(error) => self.refuse(slot, &error.text()),
+        }
     }
 
     /// Hands a request to the engine; the client is blocked until the reply comes, most often in the same step.

@@ -21,6 +21,8 @@ pub(crate) enum Said {
     Handshake,
     DuplicateId,
     RefusedAsDuplicate,
+    Unconfirmed,
+    RefusedAsUnconfirmed,
     Distrusted,
 }
 

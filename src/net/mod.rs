@@ -20,6 +20,7 @@ mod lateness;
 mod listener;
 mod log_limit;
 mod logging;
+mod lookups;
 mod loop_cpu;
 mod nodes_file;
 mod notify;

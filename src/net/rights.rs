@@ -10,7 +10,7 @@ use super::sight;
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::reply::refusal_text;
 use crate::command::{CommandError, CommandSpec};
-use crate::engine::{PolicyField, Request};
+use crate::engine::{PolicyField, Refusal, Reply, Request};
 use crate::types::extras::PREPARED;
 use crate::types::{Args, JobId, Span};
 
@@ -84,6 +84,15 @@ impl Server {
         room: &'a mut Vec<Span>,
     ) -> Result<Request<'a>, Vec<u8>> {
         let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
+        // A denial would tell that the job exists.
+        acl::needs(&request, &mut |need| {
+            if let Need::Job(id, _) = need
+                && self.engine.queue_of(&id).is_none()
+                && self.judge_need(&user, &request, need).is_err()
+            {
+                self.lookups.forget(&id);
+            }
+        });
         self.judge(&user, &request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
         if user.has_all_queues() {
             return Ok(request);
@@ -96,7 +105,21 @@ impl Server {
             // A trace that does not tell its queue may be anybody's.
             *id = id.filter(|id| user.may_read(self.engine.queue_of(id).unwrap_or(b"*")));
         }
-        sight::without_unknown_jobs(request, &self.engine, room).map_err(|why| refusal_text(why).into_owned())
+        if let Request::Fenced(fenced) = &request
+            && self.lookups.queue_of(&fenced.id, &self.engine).is_none()
+        {
+            return Err(refusal_text(self.refusal_of_token(fenced.id)).into_owned());
+        }
+        let is_unknown = |id: &JobId| self.lookups.queue_of(id, &self.engine).is_none();
+        sight::without_unknown_jobs(request, is_unknown, room).map_err(|why| refusal_text(why).into_owned())
+    }
+
+    /// Why a command with a token fails for a job that no node has. The engine would forward the command unchecked.
+    fn refusal_of_token(&mut self, id: JobId) -> Refusal {
+        match self.query(Request::Working { id: Some(id), lease: None }) {
+            Some(Reply::Refused(Refusal::Cancelled)) => Refusal::Cancelled,
+            _ => Refusal::Stale,
+        }
     }
 
     /// Whether a user has all that a request needs.
@@ -105,19 +128,22 @@ impl Server {
             // ACKJOB … THEN makes this request too.
             user.may_run_named("addjob")?;
         }
-        let queue_of = |id: &JobId| self.engine.queue_of(id).map(Into::into);
         let mut outcome = Ok(());
         acl::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
-                outcome =
-                    user.may(need, queue_of).or_else(|denied| self.reconsider(user, request, need, denied));
+                outcome = self.judge_need(user, request, need);
             }
         });
         outcome?;
         let Request::Cron(cron) = request else { return Ok(()) };
         let present = acl::schedule_of(cron)
             .and_then(|(name, right)| Some((self.engine.queue_of_schedule(name)?, right)));
-        present.map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), queue_of))
+        present.map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None))
+    }
+
+    fn judge_need(&self, user: &User, request: &Request<'_>, need: Need<'_>) -> Result<(), Denied> {
+        let queue_of = |id: &JobId| self.lookups.queue_of(id, &self.engine).map(Into::into);
+        user.may(need, queue_of).or_else(|denied| self.reconsider(user, request, need, denied))
     }
 
     /// Grants a need that was denied if the state of the node shows that a smaller right is enough.
@@ -131,9 +157,11 @@ impl Server {
         let may_write = |queue: &[u8]| user.may(Need::Queue(queue, Right::Write), |_| None).is_ok();
         let is_enough = match (request, need) {
             // Committing a prepared job completes adding it.
-            (Request::Enqueue { .. }, Need::Job(id, _)) => self.engine.job(&id).is_some_and(|job| {
-                job.extras.get(PREPARED).is_some() && job.queue.is_some_and(|queue| may_write(&queue))
-            }),
+            // Without a replica, ENQUEUE can do nothing else.
+            (Request::Enqueue { .. }, Need::Job(id, _)) => {
+                self.lookups.queue_of(&id, &self.engine).is_some_and(may_write)
+                    && self.engine.job(&id).is_none_or(|job| job.extras.get(PREPARED).is_some())
+            }
             // Dead letters go back to the queues that send theirs to this one.
             (Request::Move { from, .. }, Need::AllQueues) => {
                 let policies = self.engine.nodes_conf().policies;

@@ -23,6 +23,7 @@ use super::guard::Guard;
 use super::http::Mailbox;
 use super::lateness::Lateness;
 use super::listener::Listener;
+use super::lookups::Lookups;
 use super::nodes_file::NodesFile;
 use super::operator::Operator;
 use super::process::os_text;
@@ -34,7 +35,7 @@ use crate::acl::{Right, Users};
 use crate::command::CommandTable;
 use crate::config::Configuration;
 use crate::engine::{Control, Effect, Effects, Engine, Input, Reply};
-use crate::types::{Millis, NodeId, UnixMillis};
+use crate::types::{Millis, UnixMillis};
 
 /// Everything that runs on the loop's thread.
 pub(crate) struct Server {
@@ -61,6 +62,7 @@ pub(crate) struct Server {
     pub(super) users_version: u64,
     /// Set while the engine answers a list for a user with limited rights; see [`sight::listing`].
     pub(super) listing: Option<Right>,
+    pub(super) lookups: Lookups,
     /// Where `audit-log` goes.
     pub(super) audit: Option<File>,
     /// What encrypted connections share, if they are served.
@@ -141,6 +143,7 @@ impl Server {
         }
         let now = parts.clock.tick();
         let mut bus = Bus::new(now);
+        bus.note_restore(&parts.config);
         bus.members.update(&parts.engine.nodes_conf());
         Ok(Server {
             poll: parts.poll,
@@ -163,6 +166,7 @@ impl Server {
             users: Users::default(),
             users_version: 0,
             listing: None,
+            lookups: Lookups::default(),
             audit: None,
             tls: parts.tls,
             certificates: Certificates::default(),
@@ -216,6 +220,7 @@ impl Server {
         if !self.lateness.is_catching_up() {
             self.watch_links();
         }
+        self.continue_lookups();
         self.look_for_seeds();
         self.watch_certificates();
         self.save_nodes_again();
@@ -240,7 +245,8 @@ impl Server {
         let seeds = self.resolver.as_ref().and_then(Resolver::next_deadline);
         let others = [self.bus.next_deadline(), seeds, self.aof.next_rewrite(), self.nodes_file.next_retry()];
         let next = [self.engine.next_deadline(), self.paused_until, housekeeping, self.guard.next_deadline()];
-        let next = next.into_iter().chain(others).chain([self.next_certificate_check()]).flatten().min();
+        let more = [self.next_certificate_check(), self.lookups.next_deadline()];
+        let next = next.into_iter().chain(others).chain(more).flatten().min();
         let until = next.map(|next| {
             self.clock.tick();
             self.clock.until(next)
@@ -435,18 +441,10 @@ impl Server {
                 }
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
+                    self.lookups.take_answer(*question, piece, self.now);
                 }
                 (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
-                    let own =
-                        Some(self.config.cluster_announce_hostname.as_str()).filter(|name| !name.is_empty());
-                    let hostname = |id: &NodeId| if id == me { own } else { self.bus.members.hostname(id) };
-                    self.clients.reply_hello(
-                        *client,
-                        (me, nodes),
-                        &hostname,
-                        acting,
-                        self.config.client_port(),
-                    );
+                    self.clients.reply_hello(*client, (me, nodes), &self.bus.members, &self.config, acting);
                 }
                 (Effect::Reply { client, reply: Reply::Words(rows) }, _)
                     if let Some(right) = self.listing =>

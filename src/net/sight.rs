@@ -10,13 +10,12 @@ use crate::engine::{
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
 
-/// The request without the jobs whose queues this node does not know. Other nodes would act on them without a question.
+/// The request without the jobs whose queues are unknown. Other nodes would act on them unchecked.
 pub(super) fn without_unknown_jobs<'a>(
     mut request: Request<'a>,
-    engine: &Engine,
+    is_unknown: impl Fn(&JobId) -> bool,
     room: &'a mut Vec<Span>,
 ) -> Result<Request<'a>, Refusal> {
-    let is_unknown = |id: &JobId| engine.queue_of(id).is_none();
     match &mut request {
         Request::AckJob { ids, .. }
         | Request::FastAck { ids }

@@ -160,6 +160,13 @@ pub const ROWS: &[ExtraRow] = &[
         max_len: MAX_PROGRESS,
         audience: Audience::Observers,
     },
+    ExtraRow {
+        tag: RESULT_DROPPED,
+        name: "result-dropped",
+        kind: ExtraKind::Text,
+        max_len: 32,
+        audience: Audience::Observers,
+    },
 ];
 
 /// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
@@ -196,6 +203,8 @@ pub const PREPARED: Tag = Tag(21);
 pub const KEPT: Tag = Tag(22);
 /// In the trace of a job: its queue, which decides who may see the trace.
 pub const ENDED_IN: Tag = Tag(60);
+/// In the outcome of a job: the limit because of which its result was not stored.
+pub(crate) const RESULT_DROPPED: Tag = Tag(61);
 /// How many leases of the job have run out, eight bytes. Like the tags up to `REPLACES`, it is no field of SHOW.
 pub(crate) const TIMEOUTS: Tag = Tag(30);
 /// The DELAY that the producer gave, in a prepared job and in a replica that was sent with less of it left.

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
 
 use disque::resp::Value;
 
 use crate::hardened::{Hardened, Secure};
-use crate::support::{Scratch, Server};
-use crate::tools::{Outcome, bodies, finish, info_number, launch, text, wait_until, words};
+use crate::support::{Scratch, Server, free_port};
+use crate::tools::{Outcome, bodies, finish, freeze, info_number, launch, text, wait_until, words};
 
 fn tool(dir: &Path, args: &str) -> Outcome {
     let mut command = Command::new(env!("CARGO_BIN_EXE_disque-check-aof"));
@@ -229,6 +231,124 @@ fn a_copy_of_a_live_node_is_refused_and_a_node_that_moved_rejoins() {
     let moved = start(&root.join("a"), "");
     wait_until("the original is found at its new port", || knows_at(&b, &moved));
     assert_eq!(bodies(&b.connect().run("GETJOB TIMEOUT 15s FROM q")), ["live"]);
+}
+
+/// Copies the node table of `a`, as a disk snapshot would, and starts a node on it.
+fn start_file_copy(root: &Path) -> Server {
+    fs::create_dir(root.join("copy")).unwrap();
+    fs::copy(root.join("a/nodes.conf"), root.join("copy/nodes.conf")).unwrap();
+    start(&root.join("copy"), "")
+}
+
+#[test]
+fn a_restored_copy_of_an_unreachable_node_waits_for_the_operator() {
+    let scratch = Scratch::new();
+    let root = scratch.path();
+    let [a, b] = backed_up_pair(root);
+    drop(a);
+    succeed(root, "--restore backup copy");
+    let copy = start(&root.join("copy"), "");
+    copy.connect().run("QCONF SET q retry 1m");
+    wait_until("the copy is not accepted", || log(&root.join("copy")).contains("does not accept this node"));
+    assert!(!knows_at(&b, &copy) && b.connect().run("QCONF LIST") == Value::Array(Vec::new()));
+    b.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", copy.port));
+    wait_until("it has joined", || {
+        knows_at(&b, &copy) && b.connect().run("QCONF LIST") != Value::Array(Vec::new())
+    });
+    wait_until("it is an ordinary node", || !root.join("copy/nodes.conf.restored").exists());
+}
+
+#[test]
+fn nodes_that_are_restored_together_accept_each_other_at_new_addresses() {
+    let scratch = Scratch::new();
+    let root = scratch.path();
+    let [a, b] = backed_up_pair(root);
+    succeed(root, "--backup backup-b b/disque.aof");
+    drop((a, b));
+    succeed(root, "--restore backup new-a");
+    succeed(root, "--restore backup-b new-b");
+    let b = start(&root.join("new-b"), "");
+    let a = start(&root.join("new-a"), &format!("--cluster-seeds 127.0.0.1:{}", b.port));
+    wait_until("they have found each other", || knows_at(&a, &b) && knows_at(&b, &a));
+}
+
+#[test]
+fn a_copy_does_not_replace_a_frozen_original() {
+    let scratch = Scratch::new();
+    let root = scratch.path();
+    let [a, b] = backed_up_pair(root);
+    b.connect().run("CONFIG SET cluster-node-timeout 1000");
+    let frozen = freeze(&a);
+    let copy = start_file_copy(root);
+    copy.connect().run("QPURGE q");
+    wait_until("the copy is not accepted", || log(&root.join("b")).contains("the original may be alive"));
+    drop(frozen);
+    wait_until("the copy is refused", || log(&root.join("b")).contains("refusing a second process"));
+    wait_until("the original is a member", || knows_at(&b, &a));
+    assert_eq!(b.connect().run("QLEN q"), Value::Int(1));
+}
+
+/// Forwards connections from one local port to another, until it is dropped.
+struct Relay(u16, Arc<AtomicBool>, Option<JoinHandle<()>>);
+
+impl Relay {
+    fn open(port: u16, target: u16) -> Relay {
+        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        let is_closed = Arc::new(AtomicBool::new(false));
+        let closed = Arc::clone(&is_closed);
+        let thread = thread::spawn(move || {
+            let mut streams = Vec::new();
+            for near in listener.incoming().flatten().take_while(|_| !closed.load(Ordering::SeqCst)) {
+                let Ok(far) = TcpStream::connect(("127.0.0.1", target)) else { continue };
+                for (from, to) in [(&near, &far), (&far, &near)] {
+                    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                    thread::spawn(move || std::io::copy(&mut from, &mut to));
+                }
+                streams.extend([near, far]);
+            }
+            streams.iter().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
+        });
+        Relay(port, is_closed, Some(thread))
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.1.store(true, Ordering::SeqCst);
+        let _ = TcpStream::connect(("127.0.0.1", self.0));
+        let _ = self.2.take().map(JoinHandle::join);
+    }
+}
+
+#[test]
+fn an_original_that_was_cut_off_takes_its_place_back_from_a_file_copy() {
+    let scratch = Scratch::new();
+    let (root, relayed) = (scratch.path(), free_port());
+    let [a, b] = [("a", format!("--cluster-announce-bus-port {relayed}")), ("b", String::new())].map(
+        |(name, more)| {
+            fs::create_dir(root.join(name)).unwrap();
+            start(&root.join(name), &more)
+        },
+    );
+    let relay = Relay::open(relayed, a.port + 10_000);
+    a.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", b.port));
+    wait_until("they have met", || {
+        knows_at(&a, &b)
+            && knows_at(&b, &a)
+            && text(&a.connect().run("ADDJOB q x 1000 REPLICATE 2")).starts_with("D-")
+    });
+    let frozen = freeze(&a);
+    drop(relay);
+    let copy = start_file_copy(root);
+    wait_until("the copy is taken for the node", || knows_at(&b, &copy));
+    let _relay = Relay::open(relayed, a.port + 10_000);
+    drop(frozen);
+    wait_until("the original is back", || knows_at(&b, &a));
+    wait_until("the copy is refused", || {
+        log(&root.join("copy")).contains("the cluster refuses this process")
+    });
+    assert!(text(&b.connect().run("ADDJOB after x 15000 REPLICATE 2")).starts_with("D-"));
+    assert!(crate::acl::all_text(&a.connect().run("JSCAN QUEUE after BUSYLOOP")).contains("D-"));
 }
 
 #[test]

@@ -165,3 +165,28 @@ fn an_announced_hostname_spreads_and_can_be_withdrawn() {
     assert_eq!(operator.reply(), Value::ok());
     wait_until("the name is withdrawn", || !names(&first));
 }
+
+#[test]
+fn tls_clients_and_tools_get_the_tls_ports_of_nodes_that_have_both() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [(first, first_tls), (second, second_tls)] = [0, 1].map(|node| {
+        mount(dirs[node].path(), "dns-only", "dns-only");
+        start(dirs[node].path(), "")
+    });
+    let secure = |command: &str| cli(&format!("--cacert dns-authority.crt {command}"));
+    let created = secure(&format!("--cluster create localhost:{first_tls} localhost:{second_tls}"));
+    assert_eq!(created.code, Some(0), "{created:?}");
+    let has_ports = |hello: String, ports: [u16; 2]| {
+        ports.iter().all(|port| hello.lines().any(|line| line == port.to_string()))
+    };
+    let hello = || secure(&format!("-h localhost -p {first_tls} HELLO")).stdout;
+    wait_until("HELLO has the TLS ports", || has_ports(hello(), [first_tls, second_tls]));
+    assert!(has_ports(cli(&format!("-p {} HELLO", first.port)).stdout, [first.port, second.port]));
+    let info = secure(&format!("--cluster info localhost:{first_tls}"));
+    assert!(
+        info.stdout.contains(&format!(":{second_tls}")) && !info.stdout.contains("unreachable"),
+        "{info:?}"
+    );
+    assert_eq!(second.connect().run("CONFIG SET cluster-announce-tls-port 443"), Value::ok());
+    wait_until("HELLO has the announced port", || has_ports(hello(), [first_tls, 443]));
+}

@@ -111,3 +111,12 @@ fn one_node_shows_the_memory_and_the_workers_of_all() {
     assert_eq!(column(&workers("", TENANT), "job"), json!([null]));
     assert_eq!(http.get_with("/api/workers?queue=other.idle", TENANT).code, 403);
 }
+
+#[test]
+fn the_done_list_of_a_queue_needs_no_users() {
+    let http = Http::start(&["--http-page", "yes"]);
+    let mut client = http.server.connect();
+    let ids = ["a", "b"].map(|queue| text(&client.run(&format!("ADDJOB {queue} x 0 KEEP 1m"))));
+    client.run(&format!("ACKJOB {}", ids.join(" ")));
+    assert_eq!(column(&http.get("/api/jobs?queue=a&state=done").json()["jobs"], "id"), json!([ids[0]]));
+}

@@ -2,8 +2,10 @@
 
 use disque::resp::Value;
 
+use crate::acl::all_text;
+use crate::rolling::Member;
 use crate::support::{Connection, Server};
-use crate::tools::{bodies, text, wait_until};
+use crate::tools::{bodies, freeze, text, wait_until};
 
 fn start(more: &[&str]) -> (Server, Connection, Connection) {
     let server = Server::start(more);
@@ -91,5 +93,81 @@ fn a_producer_commits_its_prepared_job_and_only_bulk_enqueues_are_audited() {
     assert!(
         audit.matches("ENQUEUE").count() == 1 && audit.contains(r#"shop] "ENQUEUE" "IN" "shop.a""#),
         "{audit}"
+    );
+}
+
+/// Three nodes, an operator at the first, and at the second a tenant and a producer. Jobs with `REPLICATE 1` stay on the first.
+fn apart_from_the_holder() -> (Vec<Member>, [Connection; 3]) {
+    let members = Member::three();
+    let [operator, mut tenant, mut producer] = [0, 1, 1].map(|node| members[node].server.connect());
+    tenant.run("ACL SETUSER shop on >pw ~shop.* +@all");
+    tenant.run("ACL SETUSER producer on >pw %W~shop.* +@produce +@connection +enqueue");
+    wait_until("all nodes can be asked", || {
+        text(&tenant.run("ADDJOB warm x 1000 REPLICATE 3 TTL 1")).starts_with("D-")
+    });
+    assert_eq!([tenant.run("AUTH shop pw"), producer.run("AUTH producer pw")], [Value::ok(), Value::ok()]);
+    (members, [operator, tenant, producer])
+}
+
+#[test]
+fn a_tenant_commits_and_ends_its_jobs_at_a_node_without_a_replica() {
+    let (_members, [mut holder, mut tenant, mut producer]) = apart_from_the_holder();
+    for client in [&mut tenant, &mut producer] {
+        let id = text(&holder.run("ADDJOB shop.prepared x 0 REPLICATE 1 PREPARED 10m"));
+        assert!(matches!(client.run(&format!("ENQUEUE {id}")), Value::Int(_)));
+        assert_eq!(bodies(&holder.run("GETJOB TIMEOUT 15s FROM shop.prepared")), ["x"]);
+    }
+    for (command, ends_as) in [
+        ("ACKJOB ID RESULT fine", "fine"),
+        ("ACKJOB ID TOKEN 1", "acknowledged"),
+        ("ACKJOB ID THEN ADDJOB shop.next y 0", "acknowledged"),
+        ("FASTACK ID", "acknowledged"),
+        ("CANCEL ID", "cancelled"),
+    ] {
+        let id = text(&holder.run("ADDJOB shop.a x 0 REPLICATE 1 KEEP 1m"));
+        holder.run("GETJOB FROM shop.a");
+        assert!(matches!(tenant.run(&format!("WORKING {id} TOKEN 1")), Value::Int(_)));
+        let reply = tenant.run(&command.replace("ID", &id));
+        assert!(!matches!(reply, Value::Error(_)), "{command}: {}", text(&reply));
+        let end = all_text(&tenant.run(&format!("WAITJOB TIMEOUT 15s {id}")));
+        assert!(end.contains(ends_as), "{command}: {end}");
+    }
+    // More jobs than one round asks for, in a transaction, with a command behind it.
+    let Value::Array(ids) =
+        holder.run(&format!("ADDJOBS shop.many 0 REPLICATE 1 BODIES{}", " x".repeat(600)))
+    else {
+        panic!("the batch is refused")
+    };
+    let ids: Vec<String> = ids.iter().map(text).collect();
+    tenant.send_raw(format!("MULTI\r\nACKJOB {}\r\nECHO a\r\nEXEC\r\nECHO b\r\n", ids.join(" ")).as_bytes());
+    let replies: Vec<Value> = (0..5).map(|_| tenant.reply()).collect();
+    assert_eq!(replies[3..], [Value::Array(vec![Value::Int(0), Value::bulk("a")]), Value::bulk("b")]);
+    wait_until("all are acknowledged", || holder.run("QLEN shop.many") == Value::Int(0));
+}
+
+#[test]
+fn a_tenant_cannot_touch_the_jobs_of_others_at_a_node_without_a_replica() {
+    let (members, [mut holder, mut tenant, _]) = apart_from_the_holder();
+    let prepared = text(&holder.run("ADDJOB other x 0 REPLICATE 1 PREPARED 10m"));
+    let id = text(&holder.run("ADDJOB other x 0 REPLICATE 1"));
+    holder.run("GETJOB FROM other");
+    let mut try_all = || {
+        for command in ["ACKJOB", "NACK", "WORKING"] {
+            let reply = text(&tenant.run(&format!("{command} {id} TOKEN 1")));
+            assert!(reply.starts_with("STALE"), "{command}: {reply}");
+        }
+        for command in [format!("CANCEL {id}"), format!("ENQUEUE {prepared}")] {
+            assert_eq!(tenant.run(&command), Value::Int(0), "{command}");
+        }
+    };
+    let frozen = freeze(&members[0].server);
+    try_all();
+    drop(frozen);
+    try_all();
+    // The holder gets this replica after all that the tenant's node has sent before.
+    assert!(text(&tenant.run("ADDJOB shop.a x 15000 REPLICATE 3")).starts_with("D-"));
+    assert_eq!(
+        [holder.run("QLEN other"), holder.run(&format!("ACKJOB {id}"))],
+        [Value::Int(0), Value::Int(1)]
     );
 }

@@ -130,3 +130,18 @@ fn tenants_leave_room_in_the_policy_map_for_each_other_and_for_the_operator() {
     }
     assert_eq!(text(&operator.run("PAUSE a.* all BCAST")), "all");
 }
+
+#[test]
+fn results_of_stored_jobs_stop_at_twice_the_quota_and_every_job_is_acknowledged() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    assert_eq!(client.run("QCONF SET a.* tenant-max-bytes 1mb"), Value::ok());
+    let ids: Vec<String> = (0..200).map(|_| text(&client.run("ADDJOB a.x x 0 KEEP 1h"))).collect();
+    for id in &ids {
+        assert_eq!(client.run(&format!("ACKJOB {id} RESULT {}", "r".repeat(60_000))), Value::Int(1));
+    }
+    let shown: Vec<String> = ids.iter().map(|id| all_text(&client.run(&format!("SHOW {id}")))).collect();
+    let dropped = shown.iter().filter(|job| job.contains("result-dropped") && job.len() < 60_000).count();
+    assert_eq!((shown.iter().filter(|job| job.len() > 60_000).count(), dropped), (35, 165));
+    assert_eq!((client.run("QLEN a.x"), client.run("DEBUG AUDIT")), (Value::Int(0), Value::ok()));
+}

@@ -55,3 +55,5 @@ pub(in crate::bus) const FIGURES: u16 = 37;
 // Kinds of `LinkNote`.
 pub(in crate::bus) const HOSTNAME: u16 = 120;
 pub(in crate::bus) const DUPLICATEID: u16 = 121;
+pub(in crate::bus) const TLSPORT: u16 = 122;
+pub(in crate::bus) const UNCONFIRMED: u16 = 123;

@@ -56,6 +56,8 @@ pub(in crate::cli) struct Member {
     pub(in crate::cli) address: String,
     /// Its `cluster-announce-hostname`.
     pub(in crate::cli) hostname: Option<String>,
+    /// The port that HELLO gives this connection, if it differs: the TLS port of a node that has both.
+    tls_port: Option<u16>,
     pub(in crate::cli) flags: Vec<String>,
     pub(in crate::cli) connected: bool,
 }
@@ -65,10 +67,14 @@ impl Member {
         self.flags.iter().any(|known| known == flag)
     }
 
+    fn port(&self) -> Option<u16> {
+        self.address.rsplit_once(':')?.1.parse().ok()
+    }
+
     /// Where clients reach it; `None` if the row does not know.
     pub(in crate::cli) fn dial(&self) -> Option<Address> {
-        let (host, port) = self.address.rsplit_once(':')?;
-        let port = port.parse().ok().filter(|port| *port > 0)?;
+        let (host, _) = self.address.rsplit_once(':')?;
+        let port = self.tls_port.or(self.port()).filter(|port| *port > 0)?;
         let host = self.hostname.as_deref().unwrap_or(host.trim_start_matches('[').trim_end_matches(']'));
         (!host.is_empty()).then(|| Address::Tcp { host: host.to_string(), port })
     }
@@ -117,7 +123,7 @@ impl Node {
         Ok(())
     }
 
-    /// Adds the host names that HELLO gives to the members. Without the right to HELLO, they keep their addresses.
+    /// Adds the host names and TLS ports that HELLO gives to the members. Without the right to HELLO, they keep their addresses.
     fn take_hostnames(&mut self) {
         let Ok(hello) = self.ask(&["HELLO"]) else { return };
         for row in hello.elements().unwrap_or_default().iter().filter_map(Reply::elements) {
@@ -126,6 +132,8 @@ impl Node {
                 member.hostname = word(1)
                     .filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err())
                     .map(str::to_owned);
+                member.tls_port =
+                    word(2).and_then(|port| port.parse().ok()).filter(|port| Some(*port) != member.port());
             }
         }
     }
@@ -234,7 +242,8 @@ impl Node {
             Some(ip) => ip.clone(),
             None => literal(host, *port)?.to_string(),
         };
-        let port = self.announced.port.unwrap_or(*port);
+        let plain_port = self.own().filter(|own| own.tls_port.is_some()).and_then(Member::port);
+        let port = self.announced.port.or(plain_port.filter(|port| *port > 0)).unwrap_or(*port);
         let mut words = vec!["CLUSTER".to_string(), "MEET".into(), ip, port.to_string()];
         // Old nodes do not know the word, and do not need it.
         match self.bus_port() {
@@ -322,6 +331,7 @@ fn member(line: &str) -> Option<Member> {
         id: id.to_string(),
         address: address.to_string(),
         hostname: None,
+        tls_port: None,
         flags: flags.split(',').filter(|flag| *flag != "noflags").map(str::to_string).collect(),
         connected: link == "connected",
     })

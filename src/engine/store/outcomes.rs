@@ -303,6 +303,7 @@ impl Store {
 
     /// Keeps an outcome, unless there is one that says as much.
     pub(crate) fn keep_outcome(&mut self, id: JobId, mut until: UnixMillis, mut extras: Extras<'static>) {
+        self.drop_result_beyond_quota(&mut extras);
         if let Some(known) = self.outcomes.get(&id) {
             let Some(result) = extras.get(RESULT).filter(|_| known.extras.get(RESULT).is_none()) else {
                 return;

@@ -103,7 +103,7 @@ impl Queue {
             EndReason::Acknowledged => self.acknowledged += 1,
             _ => self.seldom.get_or_insert_default().ended.count(why),
         }
-        if why == EndReason::Expired {
+        if matches!(why, EndReason::Expired | EndReason::Distributed) {
             self.last_access = now;
         }
     }
@@ -372,7 +372,12 @@ impl Queue {
         let asks = self.traffic.as_ref().is_some_and(|traffic| traffic.ask_at.is_some());
         let is_counting = self.limiter().is_some_and(|limiter| !limiter.is_idle());
         let is_paused = self.policy.pause != PauseState::NONE;
-        self.is_empty() && self.line.is_empty() && !is_paused && !is_counting && !asks
+        self.is_empty()
+            && self.line.is_empty()
+            && !is_paused
+            && !is_counting
+            && !asks
+            && !self.policy.has_own_bindings()
     }
 
     /// Recounts the jobs that wait.

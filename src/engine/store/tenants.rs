@@ -21,7 +21,8 @@ use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::extras::{ATTRIBUTES, PROGRESS};
+use crate::types::Extras;
+use crate::types::extras::{ATTRIBUTES, ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
 
 /// Jobs, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -262,6 +263,23 @@ impl Store {
                 change(&mut tenant.usage, usage);
             }
         });
+    }
+
+    /// Takes the result out of an outcome if its tenant uses twice its quota already.
+    ///
+    /// An acknowledgement cannot be refused. The margin lets a tenant with a full backlog finish its jobs.
+    pub(super) fn drop_result_beyond_quota(&self, outcome: &mut Extras<'static>) {
+        if !self.tenants.exist() || outcome.get(RESULT).is_none() {
+            return;
+        }
+        let Some(policy) = outcome.get(ENDED_IN).map(|queue| self.queues.policies.told(queue)) else {
+            return;
+        };
+        let mut tenants = policy.tenants.iter().filter_map(|name| self.tenants.by_name.get(name));
+        if tenants.any(|tenant| tenant.most.bytes > 0 && tenant.usage.bytes / 2 >= tenant.most.bytes) {
+            outcome.remove(RESULT);
+            outcome.set(RESULT_DROPPED, b"tenant-max-bytes");
+        }
     }
 
     /// An outcome is about to be stored.

@@ -3,12 +3,14 @@
 //! The process that answers at a member's known address owns its ID. A link that another node opens is held until that is
 //! settled, and the engine sees none of its messages meanwhile:
 //!
-//! | at the known address                                          | the link is |
-//! |---------------------------------------------------------------|-------------|
-//! | the same process answers                                      | accepted    |
-//! | nobody answers, or another node does: the member has moved    | accepted    |
-//! | another process answers a PING that was sent after the claim  | refused     |
+//! | at the known address                                          | the link is                               |
+//! |---------------------------------------------------------------|-------------------------------------------|
+//! | the same process answers                                      | accepted                                  |
+//! | nobody is reached, or another node is: the member has moved   | accepted, unless it is a restored backup  |
+//! | something accepts connections and does not answer             | closed, and judged anew when it is opened |
+//! | another process answers a PING that was sent after the claim  | refused                                   |
 //!
+//! An original that only seemed gone gets its ID back (`owners.rs`).
 //! A refused process stays refused, so that it cannot take over while the original restarts. This guards against mistakes;
 //! `cluster-secret` guards against attacks.
 
@@ -17,6 +19,7 @@ use std::net::IpAddr;
 
 use super::Bus;
 use super::link::{Link, Side};
+use super::members::Reach;
 use crate::admin::Cut;
 use crate::bus::{Header, InstanceId, LinkNote, Message};
 use crate::engine::LinkId;
@@ -42,7 +45,7 @@ enum Process {
 /// The sender of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sender {
-    node: NodeId,
+    pub(super) node: NodeId,
     process: Process,
 }
 
@@ -51,6 +54,15 @@ impl Sender {
         let process =
             InstanceId::of(frame).map_or(Process::Announced(header.ip, header.port), Process::Instance);
         Sender { node: header.sender, process }
+    }
+
+    /// Whether it differs from every other process, also from one at the same address.
+    pub(super) fn is_unique(&self) -> bool {
+        matches!(self.process, Process::Instance(_))
+    }
+
+    pub(super) fn is_restored(&self) -> bool {
+        matches!(self.process, Process::Instance(instance) if instance.is_restored())
     }
 }
 
@@ -69,6 +81,10 @@ impl Identity {
     /// Whether frames in the name of this node are heard on a peer's link.
     pub(super) fn is(&self, node: &NodeId) -> bool {
         self.sender.as_ref().is_some_and(|sender| sender.node == *node)
+    }
+
+    pub(super) fn sender(&self) -> Option<Sender> {
+        self.sender
     }
 
     pub(super) fn is_held(&self) -> bool {
@@ -116,6 +132,8 @@ impl Claims {
 enum Verdict {
     Accept,
     Refuse,
+    /// The original may be alive. The link is closed, and the next one is judged anew.
+    Unconfirmed,
     Wait,
     /// Ping the known address on the link in this slot, and wait.
     Probe(u32),
@@ -123,7 +141,11 @@ enum Verdict {
 
 impl Bus {
     fn judge(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
-        let Some((address, is_unreachable)) = self.members.address(&claim.sender.node) else {
+        if self.owners.is_evicted(&claim.sender) {
+            return Verdict::Refuse;
+        }
+        let known = self.members.address(&claim.sender.node);
+        let Some((address, reach)) = known.filter(|_| !self.owners.has_right(&claim.sender)) else {
             return Verdict::Accept;
         };
         let own = self
@@ -142,11 +164,22 @@ impl Bus {
         // A connected process that is silent may just be busy.
         let timeout =
             if own.is_some() { CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2)) } else { CONNECT_TIMEOUT };
-        let wait = |verdict| if now.since(claim.since) < timeout { verdict } else { Verdict::Accept };
+        // Nodes that are restored together have never heard the originals, and accept each other.
+        let is_peer = self.instance.is_restored() && !self.owners.has_owner(&claim.sender.node);
+        let is_copy = claim.sender.is_restored() && !is_peer;
+        let may_be_alive = is_copy || own.is_some() || reach == Reach::Silent;
+        let at_timeout = if may_be_alive { Verdict::Unconfirmed } else { Verdict::Accept };
+        let wait = |verdict| if now.since(claim.since) < timeout { verdict } else { at_timeout };
         match (own, answer) {
-            (None, _) if is_unreachable => Verdict::Accept,
+            (None, _) if reach == Reach::Unreachable && !is_copy => Verdict::Accept,
             (None, _) | (_, None) => wait(Verdict::Wait),
-            (_, Some(answer)) if answer.node != claim.sender.node => Verdict::Accept,
+            (_, Some(answer)) if answer.node != claim.sender.node => {
+                if is_copy {
+                    Verdict::Unconfirmed
+                } else {
+                    Verdict::Accept
+                }
+            }
             (Some((slot, link)), Some(_)) => match claim.probe.filter(|(id, _)| link.own_id() == Some(*id)) {
                 Some((_, number)) if link.identity.pongs >= number => Verdict::Refuse,
                 Some(_) => wait(Verdict::Wait),
@@ -165,7 +198,8 @@ impl Server {
         let verdict = self.bus.judge(&claim, self.now, self.config.cluster_node_timeout);
         let Some(link) = self.bus.links.get_mut(slot) else { return false };
         match verdict {
-            Verdict::Accept => link.identity.sender = Some(claim.sender),
+            Verdict::Accept => self.admit_sender(slot, claim.sender),
+            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender),
             Verdict::Refuse => self.refuse_claim(slot, claim.sender),
             Verdict::Wait | Verdict::Probe(_) => {
                 link.identity.held = Some(Box::new(Claim { frame: frame.to_vec(), ..claim }));
@@ -187,6 +221,7 @@ impl Server {
             };
             match self.bus.judge(&claim, self.now, self.config.cluster_node_timeout) {
                 Verdict::Accept => self.accept_claim(slot, &claim),
+                Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender),
                 Verdict::Refuse => self.refuse_claim(slot, claim.sender),
                 verdict => {
                     if let Verdict::Probe(own) = verdict {
@@ -210,9 +245,32 @@ impl Server {
         self.bus.send_on(slot, &self.engine.header(), message, by);
     }
 
-    fn accept_claim(&mut self, slot: u32, claim: &Claim) {
+    fn admit_sender(&mut self, slot: u32, sender: Sender) {
         let Some(link) = self.bus.links.get_mut(slot) else { return };
-        link.identity.sender = Some(claim.sender);
+        link.identity.sender = Some(sender);
+        if self.bus.members.address(&sender.node).is_some() {
+            self.bus.set_owner(sender, self.poll.registry());
+            self.bus.owners.end_restore();
+        }
+    }
+
+    fn postpone_claim(&mut self, slot: u32, sender: Sender) {
+        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        link.output.push_note(&self.engine.header(), LinkNote::Unconfirmed);
+        if let Some(unsaid) = self.bus.log.due(Said::Unconfirmed, self.now) {
+            tracing::warn!(
+                node = %sender.node, from = %link.address().ip(), unsaid,
+                "not accepting a node at a new address, since the original may be alive; if that is stopped, run CLUSTER MEET \
+                 with the new address"
+            );
+        }
+        self.bus.write(slot, self.poll.registry());
+        self.bus.lose(slot, self.poll.registry(), "claims the ID of a node that may be alive");
+    }
+
+    fn accept_claim(&mut self, slot: u32, claim: &Claim) {
+        self.admit_sender(slot, claim.sender);
+        let Some(link) = self.bus.links.get_mut(slot) else { return };
         link.last_input = self.now;
         let via = link.via();
         self.deliver_frame(slot, via, &claim.frame);
@@ -221,7 +279,7 @@ impl Server {
 
     fn refuse_claim(&mut self, slot: u32, sender: Sender) {
         let refused = &mut self.bus.claims.refused;
-        if matches!(sender.process, Process::Instance(_)) && !refused.contains(&sender) {
+        if sender.is_unique() && !refused.contains(&sender) {
             refused.push_front(sender);
             refused.truncate(MAX_REFUSED);
         }

@@ -29,6 +29,8 @@ pub(super) struct Link {
     pub(super) identity: Identity,
     /// The host name last announced on it: by the other end on an own link, by this node on a peer's link.
     pub(super) hostname: String,
+    /// The same for the TLS port; 0 is none.
+    pub(super) tls_port: u16,
     /// The socket may have bytes to read; edge-triggered readiness will not say so again.
     pub(super) readable: bool,
     /// The other end will send nothing more: a short read is not the last one.
@@ -86,6 +88,7 @@ impl Link {
             session: None,
             identity: Identity::default(),
             hostname: String::new(),
+            tls_port: 0,
             readable: false,
             hung_up: false,
             dirty: false,

@@ -1,4 +1,4 @@
-//! What the links know about the members: where each is expected, and the host name that it announces.
+//! What the links know about the members: where each is expected, and the host name and TLS port that it announces.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,11 +7,22 @@ use crate::bus::{NodeFlags, NodesConf};
 use crate::types::NodeId;
 use crate::types::limits::BUS_PORT_OFFSET;
 
+/// What the latest link to an address has shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// A node has answered, or nothing is known.
+    Answering,
+    /// Something accepts connections and does not answer, such as a frozen process.
+    Silent,
+    Unreachable,
+}
+
 /// The members of the stored node table.
 #[derive(Debug, Default)]
 pub(in crate::net) struct Members {
-    /// The bus address at which each has answered last, and whether the latest attempt to reach it there has failed.
-    addresses: BTreeMap<NodeId, (SocketAddr, bool)>,
+    /// The bus address at which each has answered last, and whether it still does.
+    addresses: BTreeMap<NodeId, (SocketAddr, Reach)>,
+    tls_ports: BTreeMap<NodeId, u16>,
     hostnames: BTreeMap<NodeId, String>,
 }
 
@@ -22,22 +33,32 @@ impl Members {
         for line in table.nodes.iter().filter(|line| !line.flags.has(NodeFlags::MYSELF)) {
             if let Some((ip, port)) = line.ip.zip(line.bus_port.or(line.port.checked_add(BUS_PORT_OFFSET))) {
                 let address = SocketAddr::new(ip, port);
-                self.addresses.insert(line.id, (address, earlier.get(&line.id) == Some(&(address, true))));
+                let known = earlier.get(&line.id).filter(|(known, _)| *known == address);
+                self.addresses.insert(line.id, known.copied().unwrap_or((address, Reach::Answering)));
             }
         }
         self.hostnames.retain(|id, _| table.nodes.iter().any(|line| line.id == *id));
+        self.tls_ports.retain(|id, _| table.nodes.iter().any(|line| line.id == *id));
     }
 
-    /// The bus address of a member, and whether the latest attempt to reach it there has failed.
-    pub(super) fn address(&self, id: &NodeId) -> Option<(SocketAddr, bool)> {
+    /// The bus address of a member, and whether it answers there.
+    pub(super) fn address(&self, id: &NodeId) -> Option<(SocketAddr, Reach)> {
         self.addresses.get(id).copied()
     }
 
-    /// Records whether a link to an address has ended without an answer, or was answered.
-    pub(super) fn set_unreachable(&mut self, address: SocketAddr, is_unreachable: bool) {
+    pub(super) fn set_reach(&mut self, address: SocketAddr, reach: Reach) {
         for (_, state) in self.addresses.values_mut().filter(|(known, _)| *known == address) {
-            *state = is_unreachable;
+            *state = reach;
         }
+    }
+
+    /// The port for TLS clients that a node announced when it answered last, if it is not its client port.
+    pub(in crate::net) fn tls_port(&self, id: &NodeId) -> Option<u16> {
+        self.tls_ports.get(id).copied().filter(|port| *port != 0)
+    }
+
+    pub(super) fn set_tls_port(&mut self, id: NodeId, port: u16) {
+        self.tls_ports.insert(id, port);
     }
 
     /// The host name that a node announced when it answered last.

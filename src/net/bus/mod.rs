@@ -15,6 +15,7 @@
 mod claims;
 mod link;
 mod members;
+mod owners;
 mod receive;
 mod seal;
 mod seeds;
@@ -47,11 +48,13 @@ use crate::engine::{Input, LinkId, PeerLinkId};
 use crate::types::{Millis, UnixMillis};
 use claims::Claims;
 use link::{Link, Side};
-use members::Members;
+use members::Reach;
+use owners::Owners;
 use seal::Seal;
 use slots::Slots;
 use wrapping::Wrapping;
 
+pub(super) use members::Members;
 pub(super) use seeds::Resolver;
 pub(super) use send::Carrier;
 pub(super) use verifier::NodeVerifier;
@@ -97,6 +100,7 @@ pub(super) struct Bus {
     instance: InstanceId,
     pub(super) members: Members,
     claims: Claims,
+    owners: Owners,
     /// What links are encrypted with; `None` with `tls-cluster no`.
     tls: Option<LinkTls>,
     /// Steps of handshakes that may still be done in this turn.
@@ -142,6 +146,7 @@ impl Bus {
             ),
             members: Members::default(),
             claims: Claims::default(),
+            owners: Owners::default(),
             tls: None,
             handshake_steps: HANDSHAKE_STEPS,
         }
@@ -198,7 +203,7 @@ impl Bus {
                 Ok(opened) => opened,
                 Err(error) => {
                     tracing::debug!(%address, %error, "cannot connect to a node");
-                    self.members.set_unreachable(address, true);
+                    self.members.set_reach(address, Reach::Unreachable);
                     return self.downs.push_back(id);
                 }
             };
@@ -288,7 +293,8 @@ impl Bus {
         self.input_held -= link.reader.pending();
         match link.side {
             Side::Own { id, connect_by, address } => {
-                self.members.set_unreachable(address, !link.identity.is_known());
+                let reach = if link.identity.is_known() { Reach::Answering } else { Reach::Unreachable };
+                self.members.set_reach(address, reach);
                 self.own.remove(&id);
                 connect_by.map(|at| self.connecting.remove(&(at, slot)));
             }

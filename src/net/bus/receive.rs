@@ -5,6 +5,7 @@ use std::io;
 use super::MAX_INPUT_HELD;
 use super::claims::Sender;
 use super::link::Link;
+use super::members::Reach;
 use crate::admin::{Cut, Dropped};
 use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Message, decode};
 use crate::config::Hostname;
@@ -165,8 +166,10 @@ impl Server {
             match message {
                 Ok(message) => {
                     self.bus.traffic.count_message_in();
-                    if matches!((via, &message), (Via::Own(_), Message::Pong { .. })) {
-                        self.take_pong(slot, &header, frame);
+                    if matches!((via, &message), (Via::Own(_), Message::Pong { .. }))
+                        && !self.take_pong(slot, &header, frame)
+                    {
+                        break;
                     }
                     if Server::requests_report(&message) {
                         self.send_report(Input::Message { via, header: &header, message });
@@ -185,12 +188,22 @@ impl Server {
         count
     }
 
-    /// Records who answers on an own link. Its host name, if it has one, came before.
-    fn take_pong(&mut self, slot: u32, header: &Header, frame: &[u8]) {
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
-        link.identity.take_pong(Sender::of(header, frame));
-        self.bus.members.set_unreachable(link.address(), false);
+    /// Records who answers on an own link; its notes came before. False if the link is closed.
+    fn take_pong(&mut self, slot: u32, header: &Header, frame: &[u8]) -> bool {
+        let sender = Sender::of(header, frame);
+        if self.bus.owners.is_evicted(&sender) {
+            self.bus.lose(slot, self.poll.registry(), "a copy of a live node answers");
+        }
+        let Some(link) = self.bus.links.get_mut(slot) else { return false };
+        let address = link.address();
+        link.identity.take_pong(sender);
+        self.bus.members.set_reach(address, Reach::Answering);
         self.bus.members.set_hostname(header.sender, &link.hostname);
+        self.bus.members.set_tls_port(header.sender, link.tls_port);
+        if self.bus.members.address(&header.sender).is_some_and(|(known, _)| known == address) {
+            self.bus.set_owner(sender, self.poll.registry());
+        }
+        true
     }
 
     fn take_note(&mut self, slot: u32, note: LinkNote<'_>) {
@@ -198,6 +211,16 @@ impl Server {
         match note {
             LinkNote::Hostname(name) => {
                 Hostname::new(name).unwrap_or_default().as_str().clone_into(&mut link.hostname)
+            }
+            LinkNote::TlsPort(port) => link.tls_port = port,
+            LinkNote::Unconfirmed => {
+                if let Some(unsaid) = self.bus.log.due(Said::RefusedAsUnconfirmed, self.now) {
+                    tracing::error!(
+                        by = %link.address(), unsaid,
+                        "the cluster does not accept this node at a new address, since the original may be alive; to replace \
+                         the original, stop it and run CLUSTER MEET with this address on a member"
+                    );
+                }
             }
             LinkNote::DuplicateId => {
                 if let Some(unsaid) = self.bus.log.due(Said::RefusedAsDuplicate, self.now) {

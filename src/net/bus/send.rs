@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use super::link::{self, Side};
+use super::members::Reach;
 use super::{Bus, Opening};
 use crate::admin::Cut;
 use crate::bus::{Features, Header, LinkNote, Message, Notice};
@@ -47,7 +48,9 @@ impl Bus {
             // What was said before closing is still said if the socket takes it.
             self.write(slot, by.registry);
             self.downs.retain(|down| *down != id);
-            self.remove(slot, by.registry);
+            if let Some(link) = self.remove(slot, by.registry).filter(|link| link.is_up()) {
+                self.members.set_reach(link.address(), Reach::Silent);
+            }
         }
     }
 
@@ -95,6 +98,10 @@ impl Bus {
                     && link.output.push_note(header, LinkNote::Hostname(hostname.as_bytes()))
                 {
                     hostname.clone_into(&mut link.hostname);
+                }
+                let port = by.config.separate_tls_port().unwrap_or(0);
+                if link.tls_port != port && link.output.push_note(header, LinkNote::TlsPort(port)) {
+                    link.tls_port = port;
                 }
             }
             _ => {}

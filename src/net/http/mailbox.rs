@@ -184,7 +184,7 @@ impl Server {
     }
 
     /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
-    pub(super) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
+    pub(in crate::net) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
         self.step(Input::Request { client: ClientId::NOBODY, request }, u32::MAX);
         self.effects.iter().find_map(|effect| match effect {
             Effect::Reply { client: ClientId::NOBODY, reply } => Some(reply),

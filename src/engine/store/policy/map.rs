@@ -41,6 +41,13 @@ impl From<Policy> for QueuePolicy {
         QueuePolicy(Some(Arc::new(policy)))
     }
 }
+impl QueuePolicy {
+    /// Whether queues are bound to this one by its name. Such a topic stays while it is idle, and with it its counters.
+    pub(crate) fn has_own_bindings(&self) -> bool {
+        self.bindings.last().is_some_and(|binding| binding.is_exact)
+    }
+}
+
 static UNTOLD: Policy = Policy::DEFAULT;
 
 impl Deref for QueuePolicy {

@@ -1,0 +1,96 @@
+//! Which process has each node ID, and which had it before.
+//!
+//! A node that moves is a new process, and the old one is gone. If the old one returns, it was only cut off and its successor is
+//! a copy. The original then gets its ID back.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+use std::{fs, io};
+
+use mio::Registry;
+
+use super::Bus;
+use super::claims::Sender;
+use crate::bus::restored_file;
+use crate::config::Configuration;
+use crate::types::NodeId;
+
+/// How many replaced processes are remembered, and how many evicted ones.
+const MAX_REMEMBERED: usize = 256;
+
+/// The processes that this one has accepted since its start.
+#[derive(Debug, Default)]
+pub(super) struct Owners {
+    current: BTreeMap<NodeId, Sender>,
+    replaced: VecDeque<Sender>,
+    evicted: VecDeque<Sender>,
+    /// The file that marks this node as restored, until a member has connected.
+    restored_file: Option<PathBuf>,
+}
+
+impl Owners {
+    pub(super) fn has_owner(&self, node: &NodeId) -> bool {
+        self.current.contains_key(node)
+    }
+
+    /// Whether the process has its ID, or gets it back.
+    pub(super) fn has_right(&self, sender: &Sender) -> bool {
+        sender.is_unique()
+            && (self.current.get(&sender.node) == Some(sender) || self.replaced.contains(sender))
+    }
+
+    pub(super) fn is_evicted(&self, sender: &Sender) -> bool {
+        self.evicted.contains(sender)
+    }
+
+    /// A member has connected, so this node's next start is an ordinary one.
+    pub(super) fn end_restore(&mut self) {
+        let Some(path) = self.restored_file.take() else { return };
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::warn!(%error, path = %path.display(), "cannot remove the mark of a restored node");
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Bus {
+    /// Announces it if this process runs on a restored backup. Called before any link is opened.
+    pub(in crate::net) fn note_restore(&mut self, config: &Configuration) {
+        let path = restored_file(&config.path_of(config.cluster_config_file.path()));
+        if path.exists() {
+            self.instance = self.instance.restored();
+            self.owners.restored_file = Some(path);
+        }
+    }
+
+    /// A process has a member's ID from now on. The links of the one before it are closed.
+    pub(super) fn set_owner(&mut self, sender: Sender, registry: &Registry) {
+        let owners = &mut self.owners;
+        let before = owners.current.insert(sender.node, sender);
+        let Some(before) = before.filter(|before| *before != sender && before.is_unique()) else { return };
+        if owners.replaced.contains(&sender) {
+            tracing::warn!(
+                node = %sender.node,
+                "the original process of a node is back; disconnecting the one that took its place"
+            );
+            owners.replaced.retain(|replaced| replaced.node != sender.node);
+            remember(&mut owners.evicted, before);
+        } else if sender.is_restored() {
+            // An operator has put it there.
+            owners.replaced.retain(|replaced| replaced.node != sender.node);
+        } else {
+            remember(&mut owners.replaced, before);
+        }
+        let links = self.links.iter().filter(|(_, link)| link.identity.sender() == Some(before));
+        for slot in links.map(|(slot, _)| slot).collect::<Vec<_>>() {
+            self.lose(slot, registry, "another process has the node's ID");
+        }
+    }
+}
+
+fn remember(processes: &mut VecDeque<Sender>, process: Sender) {
+    processes.push_front(process);
+    processes.truncate(MAX_REMEMBERED);
+}
