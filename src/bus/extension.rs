@@ -12,8 +12,8 @@
 use std::borrow::Cow;
 
 use super::Message;
-use crate::types::extras::{ENDED, ENDED_IN, PART_OF, PROGRESS};
-use crate::types::{EndReason, Extras, JobId, Millis};
+use crate::types::extras::{ENDED, ENDED_IN, PART_OF, PROGRESS, Tag};
+use crate::types::{EndReason, Extras, HybridClock, JobId, Millis};
 
 /// What one node tells another about a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,11 @@ pub(crate) enum Extension<'a> {
     Shipped(Cow<'a, [u8]>),
     /// The coordinator of this queue has no more permits at the moment. The job's ID is zero.
     PermitsExhausted(Cow<'a, [u8]>),
+    /// The sender has stored the tombstones of policies up to this time, which have this digest. The job's ID is zero.
+    DeletionsStored { until: HybridClock, digest: u64 },
 }
+
+const DIGEST: Tag = Tag(1000);
 
 /// No span in a message is longer, so that adding one to a time cannot overflow: about 35,000 years.
 const LONGEST_SPAN: u64 = 1 << 50;
@@ -90,6 +94,10 @@ impl<'a> Extension<'a> {
                 made = Extras::NONE.with(ENDED_IN, queue);
                 (25, 0, &made)
             }
+            Extension::DeletionsStored { until, digest } => {
+                made = Extras::NONE.with(DIGEST, &digest.to_le_bytes());
+                (40, until.0, &made)
+            }
             Extension::PermitsExhausted(queue) => {
                 made = Extras::NONE.with(ENDED_IN, queue);
                 (8, 0, &made)
@@ -101,6 +109,7 @@ impl<'a> Extension<'a> {
             self,
             Extension::OutcomeStored { .. }
                 | Extension::Forwarded { .. }
+                | Extension::DeletionsStored { .. }
                 | Extension::Release { .. }
                 | Extension::Released
         );
@@ -134,6 +143,7 @@ impl<'a> Extension<'a> {
                 extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect(),
             ),
             30 => Extension::Progress { earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
+            40 => Extension::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? },
             _ => return None,
         })
     }
@@ -163,6 +173,7 @@ mod tests {
             Extension::Forward { request: 7, command: extras.clone() },
             Extension::Forwarded { request: 7, result: Extras::NONE },
             Extension::PermitsExhausted(b"q".into()),
+            Extension::DeletionsStored { until: HybridClock(u64::MAX >> 1), digest: 7 },
         ] {
             let Message::Kept { question: 0, jobs, .. } = extension.to_message(JobId::from_bytes([1; 24]))
             else {

@@ -32,6 +32,7 @@ mod instance;
 mod link_note;
 mod message;
 mod nodes_conf;
+mod policy_changes;
 mod protection;
 mod session;
 #[cfg(test)]
@@ -53,6 +54,7 @@ pub(crate) use instance::{InstanceId, restored_file};
 pub(crate) use link_note::LinkNote;
 pub use message::{Counts, Gossip, MAX_JOBS, Message, Notice, Totals, holders_digest};
 pub use nodes_conf::{NodeFlags, NodeLine, NodesConf, NodesConfError};
+pub(crate) use policy_changes::{CHANGES_FOLLOW, change_lines};
 pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};
 pub use words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 pub use writer::FrameWriter;

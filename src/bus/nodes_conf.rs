@@ -9,10 +9,13 @@
 //! | `forgotten` | `<node ID>@<time>`     | the node was forgotten, and gossip does not bring it back before that time |
 //! | `policy`    | [`PolicyRow::word`]    | what queues are told to do                                 |
 //! | `pauses`    | `here`                 | pauses stand here; version 0.1.0 kept them in the append-only file |
+//!
+//! Changes of policies may follow the table (`policy_changes.rs`).
 
 use std::fmt;
 use std::net::IpAddr;
 
+use super::policy_changes::{CHANGES_FOLLOW, apply_changes, is_change, parse_change};
 use crate::types::{NodeId, PolicyRow, UnixMillis};
 
 /// The node table as it is printed and stored.
@@ -209,7 +212,14 @@ impl NodesConf {
         let text = std::str::from_utf8(&text).map_err(|_| NodesConfError::NotText)?;
         let mut conf = NodesConf::default();
         let mut bus_ports: Vec<(NodeId, u16)> = Vec::new();
+        let mut changes: Option<Vec<PolicyRow>> = None;
         for (index, line) in text.lines().enumerate() {
+            if let Some(changes) = changes.as_mut().filter(|_| is_change(line)) {
+                changes.extend(parse_change(line));
+                continue;
+            } else if line.trim_end() == CHANGES_FOLLOW {
+                changes.get_or_insert_default();
+            }
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             match words.first() {
                 None => continue,
@@ -227,9 +237,11 @@ impl NodesConf {
                         }
                     }
                 }
+                Some(word) if changes.is_some() && "vars".starts_with(word) => {}
                 Some(_) => conf.nodes.push(parse_line(index + 1, &words)?),
             }
         }
+        apply_changes(&mut conf.policies, changes.unwrap_or_default());
         for (id, port) in bus_ports {
             for node in conf.nodes.iter_mut().filter(|node| node.id == id) {
                 node.bus_port = Some(port);

@@ -43,7 +43,7 @@ pub(super) const GETJOB: CommandSpec = CommandSpec {
 
 pub(super) const ENQUEUE: CommandSpec = CommandSpec {
     name: "enqueue",
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::DENYOOM).and(Flags::FAST),
+    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
     summary: "Queues delayed, leased, retrying or prepared jobs now.",
     options: &[IN_FORM],
     runs: Runs::InEngine(parse_enqueue),
@@ -59,7 +59,7 @@ fn parse_enqueue(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 
 pub(super) const NACK: CommandSpec = CommandSpec {
     name: "nack",
-    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::DENYOOM).and(Flags::FAST),
+    flags: Flags::WRITE.and(Flags::DRAINS).and(Flags::FAST),
     summary: "Returns failed jobs for a retry.",
     options: &NACK_DOCS,
     runs: Runs::InEngine(parse_nack),

@@ -37,8 +37,8 @@ const PUBLISHED: &str = "
     qstat 2 readonly fast
     qscan -1 readonly
     jscan -1 readonly
-    enqueue -1 write denyoom fast
-    nack -1 write denyoom fast
+    enqueue -1 write fast
+    nack -1 write fast
     dequeue -1 write fast
     working 2 write fast
     pause -3 readonly fast";

@@ -209,8 +209,8 @@ parameters! {
         NoAppendFsyncOnRewrite = "no-appendfsync-on-rewrite", no_appendfsync_on_rewrite: bool = false,
             AtRunTime;
 
-        /// Rewrite the AOF when it has grown by this percentage since the last rewrite; 0 disables it.
-        /// Lower values trade disk writes for smaller files.
+        /// Rewrite the AOF when it has grown by this percentage since the last rewrite, or is mostly dead.
+        /// 0 disables both. Lower values trade disk writes for smaller files.
         AutoAofRewritePercentage = "auto-aof-rewrite-percentage", auto_aof_rewrite_percentage: u32 = 100,
             AtRunTime, in 0..=MAX_INTEGER;
 
@@ -281,7 +281,8 @@ parameters! {
         ClusterAnnouncePort = "cluster-announce-port", cluster_announce_port: u16 = 0, AtRunTime,
             in 0..=u64::from(MAX_CLIENT_PORT);
 
-        /// The port that HELLO gives TLS clients; 0 means cluster-announce-port if that is set, else tls-port.
+        /// The port that HELLO gives TLS clients.
+        /// 0 means cluster-announce-port if that is set, else tls-port.
         ClusterAnnounceTlsPort = "cluster-announce-tls-port", cluster_announce_tls_port: u16 = 0, AtRunTime;
 
         /// The bus port to announce; 0 means the one that this node listens on.

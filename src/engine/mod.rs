@@ -89,6 +89,14 @@ pub struct Engine {
 /// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
 const TIMERS_PER_ADVANCE: usize = 1000;
 
+/// Frees memory if it is short. Only admission refuses requests for lack of memory: the others relieve the node.
+#[inline]
+fn relieve(store: &mut Store) {
+    if store.is_short_of_memory() {
+        store.free_memory();
+    }
+}
+
 impl Engine {
     /// An engine without jobs. `nodes` is what the node table of the last run says, or [`NodesConf::alone`].
     pub fn new(settings: EngineSettings, nodes: &NodesConf, seed: Seed, now: UnixMillis) -> Engine {
@@ -121,8 +129,8 @@ impl Engine {
             {
                 add::add_job(&mut self.store, &mut self.replicator, client, request, out);
             }
-            Input::Request { client, ref request } if self.lacks_memory_for(client, request, out) => {}
             Input::Request { client, request: Request::AckJob { ids, result } } => {
+                relieve(&mut self.store);
                 let reply = self.replicator.ack_jobs(&mut self.store, ids, result, out);
                 out.reply(client, reply);
             }
@@ -214,7 +222,10 @@ impl Engine {
 
     fn take_other(&mut self, input: Input<'_>, out: &mut Effects) {
         match input {
-            Input::Request { client, request } => self.request(client, request, out),
+            Input::Request { client, request } => {
+                relieve(&mut self.store);
+                self.request(client, request, out);
+            }
             Input::ClientGone { client } => self.client_gone(client, out),
             Input::NotReached { jobs } => jobs.iter().for_each(|job| self.store.take_back(job, out)),
             Input::LinkUp { link } => self.link_up(link, out),
@@ -236,19 +247,6 @@ impl Engine {
             }
             Input::Control(Control::WallClock { ahead }) => self.store.journal.set_wall_clock(ahead),
         }
-    }
-
-    /// Frees memory if it is short. True if that was not enough for a request that needs some, and its client was told.
-    ///
-    /// Requests that add jobs are left to admission.
-    fn lacks_memory_for(&mut self, client: ClientId, request: &Request<'_>, out: &mut Effects) -> bool {
-        let is_refused = self.store.is_short_of_memory()
-            && !self.store.free_memory()
-            && matches!(request, Request::Enqueue { .. } | Request::Nack { .. });
-        if is_refused {
-            out.reply(client, Reply::Refused(Refusal::OutOfMemory));
-        }
-        is_refused
     }
 
     fn request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {

@@ -10,6 +10,7 @@ use crate::engine::api::request::Request;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::{qconf, schedules};
 use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
 use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::{MemoryLevel, MemoryUse};
 use crate::engine::store::queue::Queue;
@@ -186,19 +187,31 @@ impl Engine {
         self.store.connection_limits()
     }
 
+    /// What permissions need to know of policies and schedules.
+    pub(crate) fn policies(&self) -> PolicyView<'_> {
+        PolicyView(&self.store)
+    }
+
+    /// Another node has told the queue of a job. An outcome of it that this node has made lacks that name, on which
+    /// permissions and quotas depend.
+    pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
+        self.store.set_queue_of_outcome(id, queue);
+    }
+}
+
+/// See [`Engine::policies`].
+pub(crate) struct PolicyView<'a>(&'a Store);
+
+impl PolicyView<'_> {
     /// Whether a user of some queues stays within its share of the policy map with this request. `is_own` tells its names.
-    pub(crate) fn is_within_policy_share(
-        &self,
-        request: &Request<'_>,
-        is_own: impl Fn(&[u8]) -> bool,
-    ) -> bool {
-        qconf::bytes_stored_by(request)
-            .is_none_or(|bytes| self.store.queues.policies.has_share_for(bytes, is_own))
+    pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
+        qconf::bytes_stored_by(self.0, request)
+            .is_none_or(|bytes| self.0.queues.policies.has_share_for(bytes, is_own))
     }
 
     /// The queue of the schedule with this name.
     pub(crate) fn queue_of_schedule(&self, name: &[u8]) -> Option<Vec<u8>> {
-        schedules::target_queue(&self.store, name)
+        schedules::target_queue(self.0, name)
     }
 }
 

@@ -160,7 +160,9 @@ impl Server {
         self.lookups.found = found;
         let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
         self.run_judged(slot, spec, Args::new(&spans, &[], &mut words), waiting);
-        self.lookups.found.clear();
+        for (id, queue) in std::mem::take(&mut self.lookups.found) {
+            self.engine.set_queue_of_outcome(id, &queue);
+        }
         let client = self.clients.acting(slot);
         if !client.blocked {
             client.end_skip();

@@ -3,6 +3,7 @@
 //! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the
 //! commands that need connections or the process. It decides nothing about jobs.
 
+mod accept;
 mod allocator;
 mod aof;
 mod audit;

@@ -10,11 +10,15 @@ use super::sight;
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::reply::refusal_text;
 use crate::command::{CommandError, CommandSpec};
-use crate::engine::{PolicyField, Refusal, Reply, Request};
-use crate::types::extras::PREPARED;
+use crate::engine::{PolicyField, Refusal, Reply, Request, TopicRequest};
+use crate::types::extras::{MAX_ENDED_IN, PREPARED};
 use crate::types::{Args, JobId, Span};
 
 const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
+
+/// Outcomes record shorter queue names only, and no quota would count the others. This leaves room for `.dead` and `.check`.
+const MAX_QUEUE_NAME: usize = MAX_ENDED_IN - 96;
+const NAME_IS_TOO_LONG: &str = "ERR This user can write to queues with names of up to 4000 bytes";
 
 /// What becomes of a command of a connection that may not do everything.
 pub(super) enum Standing {
@@ -97,8 +101,16 @@ impl Server {
         if user.has_all_queues() {
             return Ok(request);
         }
+        let mut has_long_name = false;
+        acl::needs(&request, &mut |need| {
+            has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
+        });
+        if has_long_name && !matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_))
+        {
+            return Err(NAME_IS_TOO_LONG.into());
+        }
         let is_own = |name: &[u8]| user.may(Need::Queue(name, Right::Both), |_| None).is_ok();
-        if !self.engine.is_within_policy_share(&request, is_own) {
+        if !self.engine.policies().is_within_share(&request, is_own) {
             return Err(SHARE_IS_FULL.into());
         }
         if let Request::Show { id, .. } = &mut request {
@@ -137,7 +149,7 @@ impl Server {
         outcome?;
         let Request::Cron(cron) = request else { return Ok(()) };
         let present = acl::schedule_of(cron)
-            .and_then(|(name, right)| Some((self.engine.queue_of_schedule(name)?, right)));
+            .and_then(|(name, right)| Some((self.engine.policies().queue_of_schedule(name)?, right)));
         present.map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None))
     }
 

@@ -32,9 +32,10 @@ use super::signals::{Signal, Signals};
 use super::tls::Acceptor;
 use super::tokens::{self, Source};
 use crate::acl::{Right, Users};
+use crate::bus::Message;
 use crate::command::CommandTable;
 use crate::config::Configuration;
-use crate::engine::{Control, Effect, Effects, Engine, Input, Reply};
+use crate::engine::{Control, Effect, Effects, Engine, Input, Outgoing, Reply};
 use crate::types::{Millis, UnixMillis};
 
 /// Everything that runs on the loop's thread.
@@ -106,7 +107,6 @@ pub(crate) enum Ending {
 }
 
 pub(super) const READ_BUFFER: usize = 64 * 1024;
-const ACCEPTS_PER_EVENT: usize = 1000;
 const EVENTS: usize = 1024;
 /// How often idle clients and soft limits are looked at, if there is anything to look at.
 const HOUSEKEEPING: Millis = Millis(1000);
@@ -154,7 +154,7 @@ impl Server {
             clock: parts.clock,
             now,
             engine: parts.engine,
-            effects: Effects::new(),
+            effects: Effects::appending_policies(),
             clients: Clients::default(),
             bus,
             commands: parts.commands,
@@ -345,55 +345,6 @@ impl Server {
         }
     }
 
-    fn accept(&mut self, offset: usize) {
-        for _ in 0..ACCEPTS_PER_EVENT {
-            match self.listeners[offset].accept(&self.operator.unix_path) {
-                Ok((stream, peer)) => self.admit(stream, peer),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => {
-                    // Out of descriptors, or the client gave up in between. Others wait in the kernel's queue;
-                    // readiness is not reported again for them, so the next turn tries again.
-                    tracing::warn!(%error, "cannot accept a connection");
-                    self.operator.accept_again.push(offset);
-                    return;
-                }
-            }
-        }
-        self.operator.accept_again.push(offset);
-    }
-
-    /// Takes in a connection, unless there are too many or it comes from where none may come.
-    pub(super) fn admit(&mut self, mut stream: super::stream::Stream, peer: String) {
-        use std::io::Write as _;
-        if self.clients.len() >= self.config.maxclients as usize {
-            self.operator.traffic.count_rejected();
-            // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
-            let _ = stream.write(b"-ERR max number of clients reached\r\n");
-            return;
-        }
-        let is_open = self.users.is_open(self.config.requirepass.bytes());
-        if is_open && self.config.refuses_other_machines() && stream.is_from_outside() {
-            self.operator.traffic.count_rejected();
-            return self.deny(stream, &peer);
-        }
-        let idle = Duration::from_secs(self.config.tcp_keepalive.0.0);
-        if !idle.is_zero()
-            && let Err(error) = stream.keep_alive(idle)
-        {
-            tracing::debug!(%error, %peer, "cannot set keep-alive");
-        }
-        tracing::debug!(%peer, "Accepted");
-        self.operator.traffic.count_connection();
-        let slot = self.clients.insert(stream, peer, self.now);
-        let registered =
-            self.clients.acting(slot).stream.register(self.poll.registry(), tokens::client(slot));
-        if let Err(error) = registered {
-            tracing::warn!(%error, "cannot watch a connection");
-            self.clients.close(slot, Closing::Now);
-        }
-    }
-
     /// Encrypted connections that had no turn yet, or hold back what their sockets have told already.
     fn read_encrypted_again(&mut self) {
         let Some(tls) = &self.tls else { return };
@@ -439,6 +390,9 @@ impl Server {
                 (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
                     self.clients.reply_failure(*client, why, acting);
                 }
+                // Nor is another node told that tombstones are stored.
+                (Effect::Send { message: Outgoing::Other(message), .. }, Some(_))
+                    if matches!(**message, Message::Kept { question: 0, whole: true, .. }) => {}
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
                     self.lookups.take_answer(*question, piece, self.now);
@@ -476,8 +430,14 @@ impl Server {
                 (Effect::CloseLink { link }, _) => self.bus.close_link(*link, by),
                 (Effect::PeerFeatures { link, features }, _) => self.bus.set_features(*link, *features),
                 (Effect::SaveNodes(conf), _) => {
-                    self.bus.members.update(conf);
-                    if let Err(error) = self.nodes_file.save(conf, self.now) {
+                    let saved = if conf.nodes.is_empty() {
+                        self.nodes_file.store_changes(&conf.policies, &self.engine, self.now)
+                    } else {
+                        self.bus.members.update(conf);
+                        self.nodes_file.save(conf, self.now)
+                    };
+                    self.nodes_file.await_sync(acting);
+                    if let Err(error) = saved {
                         tracing::error!(%error, "cannot save the node table");
                         unsaved =
                             Some(format!("ERR error saving the cluster node config: {}", os_text(&error)));
@@ -490,6 +450,7 @@ impl Server {
     /// Writes all output, and closes who is to be closed: the one place where anything leaves. Other nodes come first,
     /// since clients wait for what these answer.
     pub(super) fn flush_dirty(&mut self) {
+        self.sync_nodes_file();
         self.flush_links();
         while !self.clients.dirty.is_empty() {
             for slot in std::mem::take(&mut self.clients.dirty) {

@@ -196,7 +196,7 @@ pub const WINDOW: Tag = Tag(9);
 /// Of a job that was added to a topic: the queues that get a job each, with its retry time.
 pub const TARGETS: Tag = Tag(20);
 /// Most bytes of that list.
-pub const MAX_TARGETS: usize = 16 * 1024;
+pub const MAX_TARGETS: usize = 1024 * 1024;
 /// Of a job that its producer has not confirmed yet: after what time somebody is asked.
 pub const PREPARED: Tag = Tag(21);
 /// Of a trace: what is kept of the job whose body its queue keeps. It is read apart, and no field of SHOW.
@@ -279,8 +279,8 @@ impl<'a> Extras<'a> {
     /// No extras.
     pub const NONE: Extras<'static> = Extras(Cow::Borrowed(&[]));
 
-    /// Most bytes of all extras of a job together: 256 KiB.
-    pub const MAX_LEN: usize = 256 * 1024;
+    /// Most bytes of all extras of a job together: 4 MiB. Earlier releases read 256 KiB; only a topic's lists exceed that.
+    pub const MAX_LEN: usize = 4 * 1024 * 1024;
 
     /// Reads a list. `None` if the lengths do not add up, or it is longer than any can be.
     pub fn parse(bytes: &'a [u8]) -> Option<Extras<'a>> {

@@ -53,7 +53,10 @@ impl PolicyRow {
     pub fn word(&self) -> String {
         let stamp = self.stamp.map_or("here".to_owned(), |stamp| format!("{}@{}", stamp.clock.0, stamp.node));
         let word = format!("{}/{}/{stamp}", escaped(&self.queue), escaped(&self.field));
-        self.value.as_ref().map_or(word.clone(), |value| format!("{word}/{}", escaped(value)))
+        match &self.value {
+            Some(value) => word + "/" + &escaped(value),
+            None => word,
+        }
     }
 
     /// Reads what [`PolicyRow::word`] wrote; `None` if the word is anything else.
@@ -83,7 +86,8 @@ fn escaped(bytes: &[u8]) -> String {
         if byte.is_ascii_alphanumeric() || b"-_.:*+=".contains(byte) {
             text.push(char::from(*byte));
         } else {
-            text += &format!("%{byte:02x}");
+            let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value)]);
+            text.extend(['%', digit(byte >> 4), digit(byte & 15)]);
         }
     }
     text

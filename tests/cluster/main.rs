@@ -39,6 +39,7 @@ mod odd;
 mod order;
 mod patterns;
 mod policy;
+mod policy_space;
 mod prepared;
 mod promises;
 mod repair;

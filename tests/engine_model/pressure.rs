@@ -160,7 +160,6 @@ impl Run {
             self.step(Input::Request { client: CLIENT, request: Request::Enqueue { ids } });
         });
         match (self.reply(), level) {
-            (Reply::Refused(Refusal::OutOfMemory), MemoryLevel::Critical) => self.nothing_may_go(),
             (Reply::Int(0 | 1), _) => Ok(()),
             (reply, level) => Err(format!("at level {level:?} the answer is {reply:?}")),
         }

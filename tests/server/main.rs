@@ -53,6 +53,7 @@ mod orders;
 mod packaging;
 mod page;
 mod peers;
+mod policies;
 mod pressure;
 mod progress;
 mod protocol;

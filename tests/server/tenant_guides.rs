@@ -129,8 +129,10 @@ fn a_tenant_commits_and_ends_its_jobs_at_a_node_without_a_replica() {
         assert!(matches!(tenant.run(&format!("WORKING {id} TOKEN 1")), Value::Int(_)));
         let reply = tenant.run(&command.replace("ID", &id));
         assert!(!matches!(reply, Value::Error(_)), "{command}: {}", text(&reply));
-        let end = all_text(&tenant.run(&format!("WAITJOB TIMEOUT 15s {id}")));
-        assert!(end.contains(ends_as), "{command}: {end}");
+        for client in [&mut holder, &mut tenant] {
+            let end = all_text(&client.run(&format!("WAITJOB TIMEOUT 15s {id}")));
+            assert!(end.contains(ends_as), "{command}: {end}");
+        }
     }
     // More jobs than one round asks for, in a transaction, with a command behind it.
     let Value::Array(ids) =

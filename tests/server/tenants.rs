@@ -145,3 +145,12 @@ fn results_of_stored_jobs_stop_at_twice_the_quota_and_every_job_is_acknowledged(
     assert_eq!((shown.iter().filter(|job| job.len() > 60_000).count(), dropped), (35, 165));
     assert_eq!((client.run("QLEN a.x"), client.run("DEBUG AUDIT")), (Value::Int(0), Value::ok()));
 }
+
+#[test]
+fn a_name_that_outcomes_cannot_record_does_not_escape_the_quota() {
+    let server = Server::start(&[]);
+    server.connect().run("ACL SETUSER a on >secret ~a.* +@all");
+    let mut tenant = log_in(&server, "a");
+    let mut add = |len: usize| text(&tenant.run(&format!("ADDJOB a.{} x 0 KEEP 1h", "n".repeat(len - 2))));
+    assert!(add(4000).starts_with("D-") && add(4001).contains("up to 4000 bytes"));
+}

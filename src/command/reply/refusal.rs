@@ -20,8 +20,7 @@ const TOO_MANY_NODES: &str =
 const TOO_MANY_MOVES: &str = "ERR The jobs of 100 queues are being moved already; wait until one is done, or stop one with MOVE queue STOP";
 const TOO_MANY_REPLAYS: &str =
     "ERR 100 queues are being replayed already; wait until one is done, or stop one with REPLAY queue STOP";
-const POLICIES_FULL: &str =
-    "ERR There is no room for more values, which may take 4 MB in all; remove some with QCONF DEL";
+const POLICIES_FULL: &str = "ERR There is no room for more values, which may take 4 MB in all; remove some with QCONF DEL, and if a node is down, start or forget it";
 
 /// The text of a refusal, its first word included.
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
@@ -69,7 +68,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::PoliciesFull => POLICIES_FULL,
         Refusal::TopicAtMostOnce => "ERR Jobs of a topic are delivered at least once; leave RETRY 0 away",
         Refusal::TooManyBindings => {
-            "ERR There is no room for another binding: those of one topic may take 16 KB; remove some with QUNBIND"
+            "ERR There is no room for the bindings: those of one topic may take 1 MB, or 80 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND"
         }
         Refusal::Leaving => "LEAVING This node is leaving the cluster, please connect to a different one",
         Refusal::UnknownJob => "NOJOB Job not known in the context of this node.",

@@ -126,7 +126,7 @@ pub(crate) fn validate(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
     let policy = store.policy_by_name(store.queues.find(job.queue), job.queue);
     let terms = terms(store, job, &policy, None);
     check_options(job, &terms)?;
-    if terms.retry.is_zero() && !policy.bindings.is_empty() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
+    if terms.retry.is_zero() && policy.is_topic() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
 }
 
 /// Whether such a job would be delivered once at the most.

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use super::admit::{Terms, default_retry, is_strictly_ordered};
 use super::origin::Origin;
+use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::binding::Binding;
-use crate::engine::api::policy::{Policy, PolicyField};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::AddJob;
 use crate::engine::store::Store;
+use crate::engine::store::policy::map::QueuePolicy;
 use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Millis, Span32};
@@ -22,15 +23,19 @@ const FAN_OUT_AGAIN: Millis = Millis(2000);
 pub(super) fn add_targets(
     store: &Store,
     job: &mut AddJob<'_>,
-    policy: &Policy,
+    policy: &QueuePolicy,
     origin: Origin,
     terms: &mut Terms,
 ) -> Result<(), Refusal> {
-    if policy.bindings.is_empty() {
+    if !policy.is_topic() {
         return Ok(());
     }
-    let bindings: Vec<&Binding> =
-        policy.bindings.iter().filter(|binding| origin.follows(binding, job.queue)).collect();
+    let bindings: Vec<&Binding> = store
+        .queues
+        .policies
+        .bindings(job.queue)
+        .filter(|binding| origin.follows(binding, job.queue))
+        .collect();
     if bindings.is_empty() {
         job.extras.set(STAYS, b"");
         return Ok(());
@@ -62,6 +67,10 @@ pub(super) fn add_targets(
             let majority = if is_strictly_ordered(job, &bound) { store.nodes.majority() } else { 1 };
             terms.replicate = terms.replicate.max(bound.replicate.unwrap_or(1)).max(majority);
         }
+    }
+    // A node of an earlier release may have joined since the bindings were made.
+    if targets.len() + ttls.len() > store.max_binding_bytes() / 4 * 9 && origin.obeys_limits() {
+        return Err(Refusal::TooManyBindings);
     }
     job.extras.set(TARGETS, &targets);
     if !ttls.is_empty() {

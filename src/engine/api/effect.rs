@@ -185,6 +185,7 @@ pub struct Effects {
     appended: Appended,
     /// Error texts that say more than their refusals, by position in the list.
     explanations: Vec<(usize, String)>,
+    appends_policies: bool,
 }
 
 /// Records for the append-only file, encoded.
@@ -285,6 +286,16 @@ impl Effects {
     /// An empty list.
     pub fn new() -> Effects {
         Effects::default()
+    }
+
+    /// The same for a driver that appends changed policies to the stored table. It gets them as a [`Effect::SaveNodes`] without
+    /// nodes.
+    pub(crate) fn appending_policies() -> Effects {
+        Effects { appends_policies: true, ..Effects::default() }
+    }
+
+    pub(crate) fn appends_policies(&self) -> bool {
+        self.appends_policies
     }
 
     /// The effects in order.

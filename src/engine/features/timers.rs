@@ -117,7 +117,7 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
     let (phase, is_at_most_once) = (job.phase, job.is_at_most_once());
     let (is_paused, is_topic) = {
         let policy = store.policy(store.jobs[index].queue);
-        (policy.pause.input && !is_at_most_once, !policy.bindings.is_empty())
+        (policy.pause.input && !is_at_most_once, policy.is_topic())
     };
     let cause = match phase {
         Phase::Leased if !is_at_most_once => return retry::lease_ran_out(store, replicator, index, out),

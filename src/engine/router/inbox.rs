@@ -222,6 +222,9 @@ impl Engine {
             Some(Extension::Withdrawn(others)) => {
                 self.replicator.batch_withdrawn(&mut self.store, job, &others)
             }
+            Some(Extension::DeletionsStored { until, digest }) => {
+                self.store.deletions_message(sender, (until, digest), out)
+            }
             Some(Extension::PermitsExhausted(queue)) => {
                 self.delivery.permits_exhausted(&mut self.store, &queue, out)
             }

@@ -81,6 +81,7 @@ pub(crate) struct Store {
     pub(crate) disk_fails: bool,
     pub(crate) storing_policies: Storing,
     pub(crate) users: UserRows,
+    collection: policy::deletions::Collection,
     /// Recently ended jobs with the reason that another node has told.
     end_reasons: RecentlyRemoved,
     in_phase: [u64; Phase::ALL.len()],
@@ -114,6 +115,7 @@ impl Store {
             disk_fails: false,
             storing_policies: Storing::default(),
             users: UserRows::default(),
+            collection: Default::default(),
             end_reasons: RecentlyRemoved::new(seed),
             in_phase: [0; Phase::ALL.len()],
             ended: Ended::default(),

@@ -196,7 +196,7 @@ impl QueueTable {
     /// The name's queue, made if it does not exist.
     pub(crate) fn open(&mut self, id: QueueId, now: UnixMillis) -> &mut Queue {
         if self.entry_mut(id).queue.is_none() {
-            let policy = self.policies.resolve(entry(&self.entries, id).name.bytes());
+            let policy = self.policies.told(entry(&self.entries, id).name.bytes());
             self.entry_mut(id).queue = Some(Box::new(Queue::new(policy, now)));
             self.queues += 1;
             self.bytes += QUEUE_BYTES;
@@ -212,7 +212,7 @@ impl QueueTable {
 
     /// The policies have changed: the queue learns what it is told now.
     pub(super) fn follow_policy(&mut self, id: QueueId, jobs: &JobTable) {
-        let policy = self.policies.resolve(entry(&self.entries, id).name.bytes());
+        let policy = self.policies.told(entry(&self.entries, id).name.bytes());
         if let Some(queue) = self.queue_mut(id) {
             queue.set_policy(policy, jobs);
         }

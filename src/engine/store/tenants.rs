@@ -21,8 +21,8 @@ use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::Extras;
-use crate::types::extras::{ATTRIBUTES, ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
+use crate::types::extras::{ATTRIBUTES, ENDED_IN, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
+use crate::types::{Extras, JobId};
 
 /// Jobs, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -280,6 +280,18 @@ impl Store {
             outcome.remove(RESULT);
             outcome.set(RESULT_DROPPED, b"tenant-max-bytes");
         }
+    }
+
+    /// Names the queue in an outcome that has none, so that its tenant pays for it.
+    pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
+        let known =
+            self.outcomes.get(&id).filter(|known| known.queue().is_none() && queue.len() <= MAX_ENDED_IN);
+        let Some((until, mut extras)) = known.map(|known| (known.until, known.extras.with(ENDED_IN, queue)))
+        else {
+            return;
+        };
+        self.drop_result_beyond_quota(&mut extras);
+        self.put_outcome(id, until, extras);
     }
 
     /// An outcome is about to be stored.

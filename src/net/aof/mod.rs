@@ -267,8 +267,8 @@ impl Aof {
         Some(&self.file.as_ref()?.failure.as_ref()?.reason)
     }
 
-    /// When a rewrite that is wanted, and cannot begin yet, is to be tried again.
+    /// When a rewrite is to be considered again.
     pub(super) fn next_rewrite(&self) -> Option<UnixMillis> {
-        self.file.as_ref()?.rewrites.next_try()
+        self.file.as_ref().and_then(|file| file.rewrites.next_try(file.size()))
     }
 }

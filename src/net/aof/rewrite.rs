@@ -8,7 +8,7 @@ use crate::admin::AofFacts;
 use crate::aof::{BaseFrames, Failure, HEADER_LEN};
 use crate::config::Configuration;
 use crate::disk::Event;
-use crate::engine::Walk;
+use crate::engine::{Engine, Walk};
 use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis, size_text};
 
@@ -28,6 +28,11 @@ const SWITCH_PAUSE: Millis = Millis(50);
 const FIRST_PAUSE: Millis = Millis(1000);
 const LONGEST_PAUSE: Millis = Millis(60_000);
 
+/// A file is rewritten when it is this many times as large as its live records, or by `auto-aof-rewrite-percentage` if more.
+const DEAD_PERCENTAGE: u64 = 300;
+/// How often an idle node looks whether a large file has become mostly dead.
+const IDLE_CHECK: Millis = Millis(1000);
+
 /// What is known about rewrites.
 #[derive(Debug)]
 pub(super) struct Rewrites {
@@ -39,6 +44,11 @@ pub(super) struct Rewrites {
     last_failed: bool,
     not_before: UnixMillis,
     pause: Millis,
+    /// The size of the last base that this process wrote, and the accounted bytes of the jobs in it.
+    calibration: (u64, u64),
+    /// Files up to this size are not rewritten automatically.
+    min_size: u64,
+    checked_at: UnixMillis,
 }
 
 /// A rewrite under way.
@@ -49,6 +59,8 @@ pub(crate) struct Rewrite {
     began: UnixMillis,
     /// What the files took before.
     size_before: u64,
+    /// The accounted bytes of the jobs at its start.
+    live_before: u64,
     /// Nothing before the log is there to be switched to, and nothing when the walk is over.
     walk: Option<(Walk, BaseFrames)>,
     bytes: Vec<u8>,
@@ -66,6 +78,9 @@ impl Rewrites {
             last_failed: false,
             not_before: UnixMillis(0),
             pause: FIRST_PAUSE,
+            calibration: (1, 1),
+            min_size: 0,
+            checked_at: UnixMillis(0),
         }
     }
 
@@ -78,8 +93,13 @@ impl Rewrites {
         self.asked
     }
 
-    pub(super) fn next_try(&self) -> Option<UnixMillis> {
-        (self.asked && self.running.is_none()).then_some(self.not_before)
+    /// When a rewrite of files of this size is to be considered again.
+    pub(super) fn next_try(&self, size: u64) -> Option<UnixMillis> {
+        match self.running {
+            Some(_) => None,
+            None if self.asked => Some(self.not_before),
+            None => (size > self.min_size).then(|| self.checked_at + IDLE_CHECK),
+        }
     }
 
     pub(super) fn base_size(&self) -> u64 {
@@ -101,11 +121,16 @@ impl Rewrites {
         }
     }
 
-    /// Grown enough since the last time.
-    fn is_due(&self, size: u64, config: &Configuration) -> bool {
-        let percentage = u64::from(config.auto_aof_rewrite_percentage);
-        let grown = size.saturating_mul(100) / self.base_size.max(1);
-        percentage > 0 && size > config.auto_aof_rewrite_min_size.0 && grown >= 100 + percentage
+    /// Whether the file has grown enough since the last time, or is mostly dead. `live` is the accounted bytes of the jobs.
+    fn is_due(&self, size: u64, live: u64, percentage: u64) -> bool {
+        let exceeds = |base: u64, percent: u64| size.saturating_mul(100) / base.max(1) >= percent;
+        // Records can be larger than jobs in memory, as when bodies are shared. The last rewrite has shown by how much.
+        let (base, live_then) = self.calibration;
+        let scaled = u128::from(live) * u128::from(base) / u128::from(live_then.max(1));
+        let needed = u64::try_from(scaled).unwrap_or(u64::MAX).max(live);
+        size > self.min_size
+            && (exceeds(self.base_size, 100 + percentage)
+                || exceeds(needed, DEAD_PERCENTAGE.max(100 + percentage)))
     }
 
     fn failed(&mut self, now: UnixMillis) {
@@ -123,16 +148,24 @@ impl Rewrite {
     }
 }
 
+/// The accounted bytes of what a rewrite would store, and some more.
+fn live_bytes(engine: &Engine) -> u64 {
+    let used = engine.memory_use();
+    used.total() - used.shell - used.waiters
+}
+
 impl OpenFile {
     /// Begins a rewrite if one is wanted or due, and possible.
-    fn consider_rewrite(&mut self, config: &Configuration, node: crate::types::NodeId, now: UnixMillis) {
-        let size = self.size();
-        let rewrites = &mut self.rewrites;
+    fn consider_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
+        let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
+        let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
+        rewrites.min_size = if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0 };
+        rewrites.checked_at = now;
         // Until one that runs is finished the old files count too, and would ask for another one.
         if rewrites.running.is_some() {
             return;
         }
-        if !rewrites.asked && rewrites.is_due(size, config) {
+        if !rewrites.asked && rewrites.is_due(size, live, percentage) {
             tracing::debug!(
                 size,
                 base = rewrites.base_size,
@@ -157,6 +190,7 @@ impl OpenFile {
             base_salt: base.salt,
             began: now,
             size_before: size,
+            live_before: live,
             walk: None,
             bytes: Vec::new(),
             next_slice: Instant::now(),
@@ -178,13 +212,14 @@ impl OpenFile {
         running.walk = Some((Walk::Start, BaseFrames::new(running.base_salt)));
     }
 
-    fn finished(&mut self, size: u64, now: UnixMillis) {
+    fn finished(&mut self, size: u64, live: u64, now: UnixMillis) {
         let Some(running) = self.rewrites.running.take() else { return };
         let took = now.since(running.began);
         self.earlier_bytes = size;
         self.awaits_base = false;
         let rewrites = &mut self.rewrites;
         rewrites.base_size = size + self.journal.log_size();
+        rewrites.calibration = (size, live.max(running.live_before));
         rewrites.last_took = Some(took.0 / 1000);
         rewrites.last_failed = false;
         rewrites.pause = FIRST_PAUSE;
@@ -214,7 +249,7 @@ impl Server {
             match event {
                 Event::Begun(log) => file.switch(log),
                 Event::Finished(finished) => {
-                    file.finished(finished.size, now);
+                    file.finished(finished.size, live_bytes(&self.engine), now);
                     if file.once {
                         return self.turn_off_file();
                     }
@@ -227,7 +262,7 @@ impl Server {
     /// Begins a rewrite if one is due; asked from time to time, and when one is wanted.
     pub(in crate::net) fn consider_rewrite(&mut self) {
         if let Some(file) = &mut self.aof.file {
-            file.consider_rewrite(&self.config, self.engine.me(), self.now);
+            file.consider_rewrite(&self.config, &self.engine, self.now);
         }
     }
 
@@ -282,5 +317,19 @@ impl Server {
         // The helper wakes the loop when it has written something.
         let waits = file.disk.base_backlog() > MAX_BACKLOG;
         (!waits).then(|| next.saturating_duration_since(Instant::now()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_due_when_mostly_dead_and_not_again_when_its_records_are_just_large() {
+        let mut rewrites = Rewrites::new(1, 1000);
+        assert_eq!([400, 300].map(|live| rewrites.is_due(1000, live, 100)), [false, true]);
+        assert!(!rewrites.is_due(1000, 300, 900));
+        rewrites.calibration = (1000, 30);
+        assert_eq!([30, 11, 9].map(|live| rewrites.is_due(1000, live, 100)), [false, false, true]);
     }
 }

@@ -4,7 +4,7 @@ use super::App;
 use super::request::Request;
 use super::response::Response;
 use crate::admin::Loading;
-use crate::engine::{self, MemoryLevel, Refusal, Reply};
+use crate::engine::{self, MemoryLevel};
 use crate::net::server::Server;
 use crate::types::{Args, Millis};
 
@@ -57,12 +57,13 @@ impl Server {
         }
     }
 
-    /// ENQUEUE without jobs passes the same check as ADDJOB, including the eviction that may make room.
+    /// ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
     fn is_out_of_memory(&mut self) -> bool {
         self.engine.memory_level() == MemoryLevel::Critical && {
             let mut no_args = [];
             let ids = Args::new(&[], &[], &mut no_args).list_from(0);
-            matches!(self.query(engine::Request::Enqueue { ids }), Some(Reply::Refused(Refusal::OutOfMemory)))
+            self.query(engine::Request::Enqueue { ids });
+            self.engine.memory_level() == MemoryLevel::Critical
         }
     }
 }

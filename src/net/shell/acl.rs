@@ -54,6 +54,7 @@ impl Server {
                   DRYRUN, SAVE, LOAD, with its arguments",
             ),
         }
+        self.nodes_file.await_sync(slot);
     }
 
     fn acl_set(&mut self, slot: u32, args: &Args<'_>) {

@@ -14,6 +14,16 @@ pub struct Binding {
 }
 
 impl Binding {
+    /// The field that binds this queue.
+    pub(crate) fn field_for(queue: &[u8]) -> Box<[u8]> {
+        [BIND, queue].concat().into()
+    }
+
+    /// What a binding of this queue counts against the limit of its topic. Each job of the topic lists the queue and a time.
+    pub(crate) fn bytes_for(queue: &[u8]) -> usize {
+        queue.len() + 16
+    }
+
     /// The binding that a field of the topic's policy says.
     pub(crate) fn read(field: &[u8], value: &[u8], is_exact: bool) -> Option<Binding> {
         let queue = field.strip_prefix(BIND)?.into();

@@ -33,9 +33,10 @@ macro_rules! fields {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Policy {
             $( $(#[doc = $doc])+ pub $field: $type, )+
-            /// The queues that get its jobs instead, if it is a topic. No field of QCONF, since there may be many: `QBIND` sets them.
+            /// Always empty.
+            #[deprecated(note = "a policy no longer lists the bindings of its topic; ask QBINDINGS")]
             pub bindings: Vec<Binding>,
-            /// What `QPURGE … WHERE` has ended. No field of QCONF either.
+            /// What `QPURGE … WHERE` has ended, the latest last. No field of QCONF.
             pub purges: Vec<Purge>,
             /// The names of the tenants that the queue belongs to.
             pub tenants: Vec<Box<[u8]>>,
@@ -45,6 +46,7 @@ macro_rules! fields {
 
         impl Policy {
             /// The policy of a queue that was told nothing.
+            #[allow(deprecated)]
             pub const DEFAULT: Policy =
                 Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
         }

@@ -1,5 +1,7 @@
 //! Purges, as the policy of a queue stores them: a time, and for `QPURGE … WHERE` a filter.
 
+use std::sync::Arc;
+
 use super::{Policy, PolicyField};
 use crate::types::value::Value as _;
 use crate::types::{Ctime, Filter, UnixMillis};
@@ -24,7 +26,7 @@ pub(crate) fn is_of_purge(field: &[u8]) -> bool {
 /// A QPURGE with a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Purge {
-    filter: Filter,
+    filter: Arc<Filter>,
     until: UnixMillis,
 }
 
@@ -35,20 +37,30 @@ impl Purge {
             Some(text) => Filter::parse(text).ok()?.with_numbers_unquoted(),
             None => Filter::parse(field.strip_prefix(PURGED_WHERE_TEXT)?).ok()?,
         };
-        Some(Purge { filter, until: UnixMillis::parse(&[value]).ok()? })
+        Some(Purge { filter: Arc::new(filter), until: UnixMillis::parse(&[value]).ok()? })
+    }
+
+    pub(crate) fn until(&self) -> UnixMillis {
+        self.until
     }
 }
 
 impl Policy {
+    pub(crate) fn add_purges(&mut self, purges: impl Iterator<Item = Purge>) {
+        self.purges.extend(purges);
+        self.purges.sort_by_key(Purge::until);
+    }
+
     /// Whether a purge has ended a job that was created at this time. `passes` tells whether a filter lets the job pass.
     #[inline]
     pub(crate) fn has_purged(&self, created: Ctime, passes: impl Fn(&Filter) -> bool) -> bool {
-        was_purged(created, self.purged_until)
-            || self.purges.iter().any(|purge| was_purged(created, purge.until) && passes(&purge.filter))
+        // A job meets only the purges that came after it, so a new one meets none.
+        let mut later = self.purges.iter().rev().take_while(|purge| was_purged(created, purge.until));
+        was_purged(created, self.purged_until) || later.any(|purge| passes(&purge.filter))
     }
 
     /// The time of the last purge; 0 if there was none.
     pub(crate) fn last_purge(&self) -> UnixMillis {
-        self.purges.iter().map(|purge| purge.until).fold(self.purged_until, UnixMillis::max)
+        self.purges.last().map_or(self.purged_until, |purge| purge.until.max(self.purged_until))
     }
 }

@@ -400,7 +400,7 @@ impl Delivery {
             return false;
         }
         let (name, created) = (store.jobs[index].queue, store.jobs[index].ctime.millis());
-        if !store.policy(name).bindings.is_empty() {
+        if store.policy(name).is_topic() {
             store.emit(Event::ImportedIntoTopic(store.jobs[index].id));
         }
         let now = store.rt.now;

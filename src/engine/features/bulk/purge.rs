@@ -7,7 +7,7 @@
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::purge::{PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::reply::Reply;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
@@ -79,11 +79,11 @@ pub(crate) fn purge(store: &mut Store, queue: &[u8], filter: Option<&Filter>, ou
         Some(filter) => [PURGED_WHERE, filter.text()].concat().into(),
         None => PolicyField::PurgedUntil.name().as_bytes().into(),
     };
-    if !store.queues.policies.has_room_for(queue.len() + field.len() + value.len()) {
-        return Reply::Refused(Refusal::PoliciesFull);
-    }
+    // A purge of all jobs makes the earlier ones with a filter redundant.
+    let redundant = if filter.is_none() { store.queues.policies.purge_fields_of(queue) } else { Vec::new() };
+    let values = [(field, Some(value))].into_iter().chain(redundant.into_iter().map(|field| (field, None)));
     store.hold_replies(Hold::Policy);
-    store.change_policy(queue, vec![(field, Some(value))], out);
+    store.change_policy(queue, values.collect(), out);
     store.store_policies(out);
     Reply::Ok
 }

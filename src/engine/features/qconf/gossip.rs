@@ -23,6 +23,7 @@ pub(crate) fn compare_policies(store: &mut Store, node: NodeIndex, out: &mut Eff
         return;
     }
     store.tidy_policies();
+    store.collect_deletions(out);
     let digests = vec![sum(&own_digests(store))];
     store.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
 }
@@ -70,7 +71,7 @@ pub(crate) fn policies_message(store: &mut Store, rows: &[PolicyRow]) {
             continue;
         }
         let name = (&*row.queue, is_of_schedule(&row.field));
-        if !store.queues.policies.insert(row) {
+        if store.is_dropped_deletion(row) || !store.queues.policies.insert(row) {
             continue;
         }
         if changed.last() != Some(&name) {

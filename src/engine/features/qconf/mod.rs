@@ -4,7 +4,7 @@ pub(crate) mod gossip;
 
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::PolicyField;
-use crate::engine::api::policy::binding::BIND;
+use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::is_of_purge;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::TopicRequest;
@@ -18,7 +18,7 @@ use crate::types::Filter;
 pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) -> Reply {
     match request {
         QConf::Set { queue, values } => {
-            if !store.queues.policies.has_room(queue, &values) {
+            if !has_room(store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
             let values =
@@ -85,7 +85,7 @@ pub(crate) fn pause(
             state == PauseState::NONE && store.queues.policies.inherited(name).pause == PauseState::NONE;
         let value: Option<Box<[u8]>> = (!needs_none).then(|| state.word().as_bytes().into());
         let field = PolicyField::Pause;
-        if !store.queues.policies.has_room(name, &[(field, value.clone().unwrap_or_default())]) {
+        if !has_room(store, name, &[(field, state.word().as_bytes().into())]) {
             return Reply::Refused(Refusal::PoliciesFull);
         }
         store.change_policy(name, vec![(field.name().as_bytes().into(), value)], out);
@@ -96,29 +96,70 @@ pub(crate) fn pause(
     Reply::Pause(state)
 }
 
-/// About how many bytes a request adds to the policy map; `None` if it adds no value.
-pub(crate) fn bytes_stored_by(request: &Request<'_>) -> Option<usize> {
+/// Whether these values may be set. A queue can always be resumed. A full map still takes pauses, and changes of existing values.
+fn has_room(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
+    let (policies, bytes) = (&store.queues.policies, growth(store, name, values));
+    let is_urgent = values.iter().all(|(field, _)| {
+        *field == PolicyField::Pause || policies.value(name, field.name().as_bytes()).is_some()
+    });
+    resumes(values) || policies.has_room_for(bytes) || (is_urgent && policies.has_urgent_room_for(bytes))
+}
+
+fn resumes(values: &[(PolicyField, Box<[u8]>)]) -> bool {
+    values
+        .iter()
+        .all(|(field, value)| *field == PolicyField::Pause && **value == *PauseState::NONE.word().as_bytes())
+}
+
+fn growth(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> usize {
+    values
+        .iter()
+        .map(|(field, value)| store.queues.policies.growth(name, field.name().as_bytes(), value))
+        .sum()
+}
+
+/// About how many bytes a request takes of its user's share of the policy map; `None` if it needs no share.
+///
+/// Resuming or purging needs none if the queue exists, or if it replaces a value.
+pub(crate) fn bytes_stored_by(store: &Store, request: &Request<'_>) -> Option<usize> {
+    let policies = &store.queues.policies;
     let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
-    let text_len = |filter: Option<&Filter>| filter.map_or(0, |filter| filter.text().len());
-    match request {
-        Request::QConf(QConf::Set { queue, values }) => {
-            Some(values.iter().map(|(_, value)| row(queue, value.len())).sum())
+    let relieves = |name: &[u8], field: Option<PolicyField>, has_room: bool| {
+        field.is_some_and(|field| policies.value(name, field.name().as_bytes()).is_some())
+            || (has_room && (store.queues.find(name).is_some() || !store.queues.matching(name).is_empty()))
+    };
+    let of_values = |name: &[u8], values: &[(PolicyField, Box<[u8]>)]| {
+        if resumes(values) && relieves(name, Some(PolicyField::Pause), policies.has_room_for_resuming()) {
+            0
+        } else {
+            growth(store, name, values)
         }
-        Request::Pause { queue, change: Some(_), broadcast: true } => Some(row(queue, 0)),
-        Request::QPurge { queue, filter } => Some(row(queue, text_len(filter.as_deref()))),
-        Request::Topic(topic) => match topic {
-            TopicRequest::Bind { topic, queue, filter } => {
-                Some(row(topic, queue.len() + text_len(filter.as_ref())))
-            }
-            TopicRequest::Unbind { .. } | TopicRequest::List { .. } => None,
-        },
+    };
+    let bytes = match request {
+        Request::QConf(QConf::Set { queue, values }) => of_values(queue, values),
+        Request::Pause { queue, change: Some(state), broadcast: true } => {
+            of_values(queue, &[(PolicyField::Pause, state.word().as_bytes().into())])
+        }
+        Request::QPurge { queue, filter }
+            if !relieves(
+                queue,
+                filter.is_none().then_some(PolicyField::PurgedUntil),
+                policies.has_room_for_purges(),
+            ) =>
+        {
+            row(queue, filter.as_deref().map_or(0, |filter| filter.text().len()))
+        }
+        Request::Topic(TopicRequest::Bind { topic, queue, filter }) => {
+            policies.growth(topic, &Binding::field_for(queue), filter.as_ref().map_or(&b""[..], Filter::text))
+        }
         Request::Cron(cron) => match &**cron {
             // Its state and its last run take a row each.
-            CronRequest::Set { name, schedule } => Some(row(name, schedule.bytes().len()) + 2 * row(name, 0)),
-            _ => None,
+            CronRequest::Set { name, schedule } => row(name, schedule.bytes().len()) + 2 * row(name, 0),
+            _ => 0,
         },
-        _ => None,
-    }
+        _ => 0,
+    };
+    (bytes > 0).then_some(bytes)
 }
 
 impl Source {

@@ -168,7 +168,7 @@ fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) 
 
 /// Whether the job was added to its queue when that was a topic already, at a node that did not know.
 pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
-    if job.phase == Phase::Ended || store.policy(job.queue).bindings.is_empty() {
+    if job.phase == Phase::Ended || !store.policy(job.queue).is_topic() {
         return false;
     }
     let (extras, name) = (store.jobs.extras(job), store.queues.name(job.queue));

@@ -4,41 +4,38 @@ pub(crate) mod fan_out;
 pub(crate) mod subscriptions;
 
 use crate::engine::api::effect::Effects;
-use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::store::Store;
 use crate::types::Filter;
-use crate::types::extras::MAX_TARGETS;
+
+/// The longest name of a bound queue.
+const MAX_QUEUE_NAME: usize = 16 * 1024;
 
 /// QBIND, QUNBIND and QBINDINGS.
 pub(crate) fn topic(store: &mut Store, request: TopicRequest<'_>, out: &mut Effects) -> Reply {
     match request {
         TopicRequest::Bind { topic, queue, filter } => {
-            let field: Box<[u8]> = [BIND, queue].concat().into();
-            let value: Box<[u8]> = filter.as_ref().map_or(&b""[..], Filter::text).into();
-            let bytes: usize = bindings_of(store, topic).iter().map(|binding| binding.queue.len() + 16).sum();
-            let has_room = store.queues.policies.has_room(&field, &[(PolicyField::Pause, value.clone())]);
-            if bytes + queue.len() + 16 > MAX_TARGETS || !has_room {
-                return Reply::Refused(Refusal::TooManyBindings);
+            let value = filter.as_ref().map_or(&b""[..], Filter::text);
+            if let Err(why) = check_room(store, topic, queue, value) {
+                return Reply::Refused(why);
             }
-            store.change_policy(topic, vec![(field, Some(value))], out);
+            store.change_policy(topic, vec![(Binding::field_for(queue), Some(value.into()))], out);
             store.store_policies(out);
             Reply::Ok
         }
         TopicRequest::Unbind { topic, queue } => {
-            let field: Box<[u8]> = [BIND, queue].concat().into();
-            let is_bound = store.queues.policies.fields_of(topic).contains(&field);
+            let is_bound = store.queues.policies.is_bound(topic, queue);
             if is_bound {
-                store.change_policy(topic, vec![(field, None)], out);
+                store.change_policy(topic, vec![(Binding::field_for(queue), None)], out);
                 store.store_policies(out);
             }
             Reply::Int(i64::from(is_bound))
         }
         TopicRequest::List { topic } => {
-            let rows = store.queues.policies.rows().into_iter();
-            let rows = rows.filter(|row| topic.is_none_or(|topic| *row.queue == *topic));
+            let policies = &store.queues.policies;
+            let rows = topic.map_or_else(|| policies.rows(), |topic| policies.rows_of(topic)).into_iter();
             Reply::Words(
                 rows.filter_map(|row| {
                     let queue = row.field.strip_prefix(BIND)?.to_vec();
@@ -50,6 +47,15 @@ pub(crate) fn topic(store: &mut Store, request: TopicRequest<'_>, out: &mut Effe
     }
 }
 
-fn bindings_of(store: &Store, topic: &[u8]) -> Vec<Binding> {
-    store.queues.policies.told(topic).bindings.clone()
+fn check_room(store: &Store, topic: &[u8], queue: &[u8], filter: &[u8]) -> Result<(), Refusal> {
+    let policies = &store.queues.policies;
+    let bytes = policies.binding_bytes(topic) + Binding::bytes_for(queue);
+    if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > store.max_binding_bytes())
+    {
+        Err(Refusal::TooManyBindings)
+    } else if !policies.has_room_for(policies.growth(topic, &Binding::field_for(queue), filter)) {
+        Err(Refusal::PoliciesFull)
+    } else {
+        Ok(())
+    }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bus::{Matching, Message};
 use crate::engine::api::effect::Effects;
-use crate::engine::api::policy::binding::BIND;
+use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::request::{Order, QConf};
 use crate::engine::features::bulk::by_state::BulkOperations;
 use crate::engine::features::qconf;
@@ -141,11 +141,8 @@ impl Subscriptions {
             "no worker has asked for queue {queue} within its idle-delete: its bindings and jobs are removed"
         );
         self.used_at.remove(name);
-        let field: Box<[u8]> = [BIND, name].concat().into();
-        for row in
-            store.queues.policies.rows().into_iter().filter(|row| row.field == field && row.value.is_some())
-        {
-            store.change_policy(&row.queue, vec![(row.field, None)], out);
+        for topic in store.queues.policies.topics_of(name) {
+            store.change_policy(&topic, vec![(Binding::field_for(name), None)], out);
         }
         if !name.ends_with(b"*") {
             qconf::qconf(store, QConf::Del { queue: name, fields: Vec::new() }, out);

@@ -1,296 +1,149 @@
-//! What queues are told to do: a value for each field, of one queue or of all whose names begin alike.
+//! The replicated map of policies: a register for each field of a queue, a prefix or a schedule.
 //!
-//! The most specific value wins, field by field: that of the queue itself, then that of the longest beginning of its name.
-//! Of two values for the same name and field the later wins, wherever it was set, so that nodes which told each other
-//! everything have the same map.
-//!
-//! Queues hold what was found for them ([`QueuePolicy`]), so that nobody looks anything up on the way of a job.
+//! Of two values for the same name and field the later wins, wherever it was set, so nodes that have exchanged all rows have the
+//! same map. A deleted value leaves a tombstone, which wins over the value at a node that was away.
 
-use std::collections::BTreeMap;
-use std::ops::Deref;
-use std::sync::Arc;
+mod entry;
+mod resolve;
+mod space;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::api::policy::binding::{BIND, Binding};
-use crate::engine::api::policy::purge::Purge;
+use crate::engine::api::policy::purge::is_of_purge;
 use crate::engine::api::policy::{Policy, PolicyField};
 use crate::engine::api::request::PauseState;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
+use entry::{Entry, Register};
+pub(crate) use resolve::{QueuePolicy, Source};
+use space::Space;
+pub(crate) use space::VALUE_BYTES;
 
-/// Most bytes that values may take; deleted ones count until they are dropped.
-const MAX_BYTES: usize = 4 << 20;
-/// The part of those bytes that only users of all queues can fill.
-const RESERVED_BYTES: usize = MAX_BYTES / 4;
-/// The fields of a schedule: what it says, its state, and the last time that had its job. No field of a queue begins like them.
+/// The fields of a schedule: its definition, its state, and its last run. No field of a queue begins like them.
 pub(crate) const SCHEDULE_FIELDS: [&[u8]; 3] = [b"cron", b"cron-state", b"cron-run"];
-/// What a value is counted beside its text.
-pub(crate) const VALUE_BYTES: usize = 100;
-/// How long a deletion is remembered: longer than a node is away whose values must not come back.
+/// How long a tombstone stays, unless all nodes agree to drop it earlier.
 const DELETIONS_KEPT: Millis = Millis(30 * 86_400_000);
 /// Into how many parts the map is divided when nodes look for where theirs differ.
 pub(crate) const PARTS: usize = 32;
-/// How many policies are kept at hand for queues that are told the same.
-const SHARED: usize = 16;
+const PAUSE: &[u8] = PolicyField::Pause.name().as_bytes();
 
-/// The policy of one queue. One that was told nothing has no block for it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct QueuePolicy(Option<Arc<Policy>>);
+type Name = Box<[u8]>;
 
-#[cfg(test)]
-impl From<Policy> for QueuePolicy {
-    fn from(policy: Policy) -> QueuePolicy {
-        QueuePolicy(Some(Arc::new(policy)))
-    }
-}
-impl QueuePolicy {
-    /// Whether queues are bound to this one by its name. Such a topic stays while it is idle, and with it its counters.
-    pub(crate) fn has_own_bindings(&self) -> bool {
-        self.bindings.last().is_some_and(|binding| binding.is_exact)
-    }
-}
-
-static UNTOLD: Policy = Policy::DEFAULT;
-
-impl Deref for QueuePolicy {
-    type Target = Policy;
-
-    #[inline]
-    fn deref(&self) -> &Policy {
-        self.0.as_deref().unwrap_or(&UNTOLD)
-    }
-}
-
-/// All that queues were told.
+/// All policies, bindings, purges and schedules.
 #[derive(Debug, Default)]
 pub(crate) struct PolicyMap {
-    /// By the name of the queue.
-    queues: BTreeMap<Box<[u8]>, Entry>,
-    /// By the beginning of the names.
-    prefixes: BTreeMap<Box<[u8]>, Entry>,
-    /// What is known of schedules, which is kept and told in the same way, by their names.
-    schedules: BTreeMap<Box<[u8]>, Entry>,
-    longest_prefix: usize,
+    queues: BTreeMap<Name, Entry>,
+    /// By the prefix, without its `*`.
+    prefixes: BTreeMap<Name, Entry>,
+    schedules: BTreeMap<Name, Entry>,
+    /// The lengths of all prefixes, and of some that are gone.
+    prefix_lengths: BTreeSet<usize>,
+    /// The names that have bindings.
+    topics: BTreeSet<Name>,
+    /// Each binding as queue and topic.
+    bound: BTreeSet<(Name, Name)>,
     /// The latest time that was ever seen in a stamp.
     clock: HybridClock,
-    bytes: usize,
-    /// A sum over the values of each part: equal where two nodes know the same.
+    space: Space,
+    /// A sum over the rows of each part: equal where two nodes know the same.
     digests: [u64; PARTS],
-    shared: Vec<Arc<Policy>>,
-}
-
-#[derive(Debug, Default)]
-struct Entry {
-    fields: BTreeMap<Box<[u8]>, Register>,
-    /// Said by PAUSE to this node alone. Wins over the field until the field is set anew.
-    pause_here: Option<PauseState>,
-}
-
-#[derive(Debug)]
-struct Register {
-    value: Option<Box<[u8]>>,
-    stamp: Stamp,
-}
-
-/// Where the value of a field comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    /// Nobody said anything.
-    Default,
-    /// It was set for this name; `*` at its end stands for any rest.
-    SetFor(Vec<u8>),
-    /// PAUSE, without BCAST, for this name.
-    PausedHere(Vec<u8>),
+    /// The rows that have changed since the map was stored; `None` if all must be stored.
+    unsaved: Option<Vec<PolicyRow>>,
 }
 
 impl PolicyMap {
-    /// The map with these rows.
+    /// The map with these stored rows.
     pub(crate) fn new(rows: &[PolicyRow]) -> PolicyMap {
         let mut map = PolicyMap::default();
         for row in rows {
             map.insert(row);
         }
+        map.unsaved = Some(Vec::new());
         map
-    }
-
-    /// What the queue is told, to be kept with it.
-    pub(crate) fn resolve(&mut self, queue: &[u8]) -> QueuePolicy {
-        let found = self.told(queue);
-        let Some(policy) = &found.0 else { return found };
-        if let Some(shared) = self.shared.iter().find(|shared| *shared == policy) {
-            return QueuePolicy(Some(shared.clone()));
-        }
-        if self.shared.len() == SHARED {
-            self.shared.remove(0);
-        }
-        self.shared.push(policy.clone());
-        found
-    }
-
-    /// What the queue is told.
-    #[inline]
-    pub(crate) fn told(&self, queue: &[u8]) -> QueuePolicy {
-        // ADDJOB asks for each job whose queue does not exist yet, and most clusters have told their queues nothing.
-        if self.queues.is_empty() && self.prefixes.is_empty() {
-            return QueuePolicy(None);
-        }
-        self.policy_of(queue)
-    }
-
-    fn policy_of(&self, queue: &[u8]) -> QueuePolicy {
-        let mut policy = Policy::DEFAULT;
-        for (name, entry) in self.entries_for(queue, false) {
-            entry.apply(&mut policy);
-            let is_exact = !name.ends_with(b"*");
-            policy
-                .bindings
-                .extend(entry.values().filter_map(|(field, value)| Binding::read(field, value, is_exact)));
-            policy.tenants.extend(entry.is_tenant().then(|| name.into()));
-        }
-        policy.says_more = !policy.keep.is_zero() || !policy.bindings.is_empty();
-        policy.says_more |= !policy.tenants.is_empty();
-        QueuePolicy((policy != Policy::DEFAULT).then(|| Arc::new(policy)))
-    }
-
-    /// What exactly this name is told, if that makes it a tenant.
-    pub(crate) fn tenant(&self, name: &[u8]) -> Option<Policy> {
-        let (text, is_prefix) = split(name);
-        let entry = if is_prefix { self.prefixes.get(text) } else { self.queues.get(text) };
-        let mut policy = Policy::DEFAULT;
-        entry.filter(|entry| entry.is_tenant())?.apply(&mut policy);
-        Some(policy)
-    }
-
-    /// What all queues are told whose names begin with a beginning of this one, itself not counted.
-    pub(crate) fn inherited(&self, name: &[u8]) -> Policy {
-        let mut policy = Policy::DEFAULT;
-        for (_, entry) in self.entries_for(name, true) {
-            entry.apply(&mut policy);
-        }
-        policy
-    }
-
-    /// The value of each of these fields, and where it comes from.
-    pub(crate) fn explain(&self, name: &[u8], fields: &[PolicyField]) -> Vec<(Vec<u8>, Source)> {
-        let mut found: Vec<_> =
-            fields.iter().map(|field| (Policy::DEFAULT.show(*field), Source::Default)).collect();
-        for (name, entry) in self.entries_for(name, false) {
-            for (field, found) in fields.iter().zip(&mut found) {
-                if let Some(value) = entry.value(field.name().as_bytes())
-                    && field.parse(value).is_ok()
-                {
-                    *found = (value.into(), Source::SetFor(name.clone()));
-                }
-                if let (PolicyField::Pause, Some(pause)) = (field, entry.pause_here) {
-                    *found = (pause.word().into(), Source::PausedHere(name.clone()));
-                }
-            }
-        }
-        found
-    }
-
-    /// The entries that say something about a name, the most specific last. The name may end with `*` itself.
-    fn entries_for<'a>(
-        &'a self,
-        name: &'a [u8],
-        less_specific_only: bool,
-    ) -> impl Iterator<Item = (Vec<u8>, &'a Entry)> {
-        let (text, is_prefix) = split(name);
-        let end = if is_prefix && less_specific_only { text.len() } else { text.len() + 1 };
-        let prefixes = (0..end.min(self.longest_prefix + 1)).filter_map(|len| {
-            let entry = self.prefixes.get(&text[..len])?;
-            Some(([&text[..len], b"*"].concat(), entry))
-        });
-        // A queue whose own name ends with `*` is told what all are told that begin so.
-        let own = if is_prefix || less_specific_only { None } else { self.queues.get(text) };
-        prefixes.chain(own.map(|entry| (text.to_vec(), entry)))
     }
 
     /// Takes a row in. False if nothing changed by it: what is known is as late, or there is no room.
     pub(crate) fn insert(&mut self, row: &PolicyRow) -> bool {
-        let (text, is_prefix) = split(&row.queue);
         let Some(stamp) = row.stamp else {
             let word = row.value.as_deref().unwrap_or_default();
             let mut policy = Policy::DEFAULT;
             let known = policy.set(PolicyField::Pause, word).is_ok();
             return known && self.set_pause_here(&row.queue, Some(policy.pause)) != Some(policy.pause);
         };
-        if self.bytes > 2 * MAX_BYTES || stamp.clock > HybridClock::LATEST {
+        let is_relief = row.value.is_none() || is_of_purge(&row.field) || *row.field == *PAUSE;
+        if (self.space.is_flooded() && !is_relief) || stamp.clock > HybridClock::LATEST {
             return false;
         }
         self.clock = self.clock.max(stamp.clock);
-        let entry = match is_of_schedule(&row.field) {
-            true => self.schedules.entry(row.queue.clone()).or_default(),
-            false if is_prefix => self.prefixes.entry(text.into()).or_default(),
-            false => self.queues.entry(text.into()).or_default(),
-        };
         // A node whose clock lags, and that lost its last change in a crash, uses a stamp twice. Then the value decides.
-        if entry
-            .fields
-            .get(&row.field)
-            .is_some_and(|known| (known.stamp, &known.value) >= (stamp, &row.value))
-        {
+        let known = self.register(&row.queue, &row.field);
+        if known.is_some_and(|known| (known.stamp, &known.value) >= (stamp, &row.value)) {
             return false;
         }
-        if *row.field == *PolicyField::Pause.name().as_bytes() {
-            entry.pause_here = None;
-        }
-        let register = Register { value: row.value.clone(), stamp };
-        let part = part_of(&row.queue, &row.field);
-        let digest = &mut self.digests[part];
-        *digest = digest.wrapping_add(digest_of(&row.queue, &row.field, &register));
-        self.bytes += size_of_value(&row.queue, &row.field, &register);
-        if let Some(old) = entry.fields.insert(row.field.clone(), register) {
-            *digest = digest.wrapping_sub(digest_of(&row.queue, &row.field, &old));
-            self.bytes -= size_of_value(&row.queue, &row.field, &old);
-        }
-        if is_prefix && !is_of_schedule(&row.field) {
-            self.longest_prefix = self.longest_prefix.max(text.len());
-        }
+        self.set_register(row, Register { value: row.value.clone(), stamp });
+        self.unsaved.iter_mut().for_each(|rows| rows.push(row.clone()));
         true
     }
 
-    /// Whether there is room for these values.
-    pub(crate) fn has_room(&self, queue: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
-        let new: usize = values.iter().map(|(_, value)| VALUE_BYTES + queue.len() + value.len()).sum();
-        self.has_room_for(new)
+    fn set_register(&mut self, row: &PolicyRow, register: Register) {
+        let PolicyRow { queue: name, field, .. } = row;
+        let (text, is_prefix) = split(name);
+        let entry = match is_of_schedule(field) {
+            true => self.schedules.entry(name.clone()).or_default(),
+            false if is_prefix => self.prefixes.entry(text.into()).or_default(),
+            false => self.queues.entry(text.into()).or_default(),
+        };
+        if **field == *PAUSE {
+            entry.pause_here = None;
+        }
+        let digest = &mut self.digests[part_of(name, field)];
+        *digest = digest.wrapping_add(digest_of(name, field, &register));
+        self.space.add(name, field, &register);
+        if let Some(old) = entry.set(field, register, !is_prefix) {
+            *digest = digest.wrapping_sub(digest_of(name, field, &old));
+            self.space.remove(name, field, &old);
+        }
+        if let Some(queue) = field.strip_prefix(BIND) {
+            set_member(&mut self.bound, (queue.into(), name.clone()), row.value.is_some());
+            set_member(&mut self.topics, name.clone(), entry.binding_bytes() > 0);
+        }
+        if !is_of_schedule(field) {
+            self.invalidate(name);
+        }
     }
 
-    /// Whether there is room for so many bytes.
-    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
-        self.bytes + bytes <= MAX_BYTES
+    /// The entry of a queue or a pattern.
+    fn entry(&self, name: &[u8]) -> Option<&Entry> {
+        let (text, is_prefix) = split(name);
+        if is_prefix { self.prefixes.get(text) } else { self.queues.get(text) }
     }
 
-    /// Whether a user of some queues may store so many more bytes. `is_own` tells the names that the user can change.
-    ///
-    /// A user may fill as much as remains free for the others, so the share adapts to their number and needs no setting.
-    pub(crate) fn has_share_for(&self, more: usize, is_own: impl Fn(&[u8]) -> bool) -> bool {
-        let Some(free) = (MAX_BYTES - RESERVED_BYTES).checked_sub(self.bytes + more) else { return false };
-        if self.bytes + more <= free {
-            return true;
-        }
-        let mut own = 0;
-        for (entries, end) in [(&self.queues, &b""[..]), (&self.prefixes, b"*"), (&self.schedules, b"")] {
-            for (name, entry) in entries {
-                let name = [&**name, end].concat();
-                if is_own(&name) {
-                    own += entry
-                        .fields
-                        .iter()
-                        .map(|(field, value)| size_of_value(&name, field, value))
-                        .sum::<usize>();
-                }
-            }
-        }
-        own + more <= free
+    /// All entries with their names.
+    fn entries(&self) -> impl Iterator<Item = (Cow<'_, [u8]>, &Entry)> {
+        let [queues, schedules] = [&self.queues, &self.schedules]
+            .map(|all| all.iter().map(|(name, entry)| (Cow::from(&**name), entry)));
+        let prefixes = self.prefixes.iter().map(|(name, entry)| ([name, &b"*"[..]].concat().into(), entry));
+        queues.chain(prefixes).chain(schedules)
+    }
+
+    fn register(&self, name: &[u8], field: &[u8]) -> Option<&Register> {
+        if is_of_schedule(field) { self.schedules.get(name) } else { self.entry(name) }?.register(field)
+    }
+
+    /// The value of a field for exactly this name.
+    pub(crate) fn value(&self, name: &[u8], field: &[u8]) -> Option<&[u8]> {
+        self.register(name, field)?.value.as_deref()
     }
 
     /// The names of all schedules, those too that were removed lately.
-    pub(crate) fn schedules(&self) -> Vec<Box<[u8]>> {
+    pub(crate) fn schedules(&self) -> Vec<Name> {
         self.schedules.keys().cloned().collect()
     }
 
     /// The value of a field of a schedule, and when it was set.
     pub(crate) fn schedule(&self, name: &[u8], field: &[u8]) -> Option<(&[u8], UnixMillis)> {
-        let register = self.schedules.get(name)?.fields.get(field)?;
+        let register = self.schedules.get(name)?.register(field)?;
         Some((register.value.as_deref()?, UnixMillis(register.stamp.clock.0 >> 16)))
     }
 
@@ -301,12 +154,15 @@ impl PolicyMap {
         Stamp { clock: self.clock, node }
     }
 
-    /// PAUSE says to this node alone that the queue is paused so. False if that changes nothing.
+    /// PAUSE for this node alone. False if that changes nothing.
     pub(crate) fn pause_here(&mut self, name: &[u8], state: PauseState) -> bool {
         let old = self.set_pause_here(name, None);
         let new = (self.told(name).pause != state).then_some(state);
         if new.is_some() {
             self.set_pause_here(name, new);
+        }
+        if old != new {
+            self.unsaved.iter_mut().for_each(|rows| rows.push(local_pause_row(name, new)));
         }
         old != new
     }
@@ -323,181 +179,167 @@ impl PolicyMap {
         if entry.is_empty() {
             entries.remove(text);
         }
-        if is_prefix {
-            self.longest_prefix = self.longest_prefix.max(text.len());
-        }
+        self.invalidate(name);
         old
     }
 
     /// The names of the fields that have a value for exactly this name.
-    pub(crate) fn fields_of(&self, name: &[u8]) -> Vec<Box<[u8]>> {
-        let (text, is_prefix) = split(name);
-        let entry = if is_prefix { self.prefixes.get(text) } else { self.queues.get(text) };
-        let fields = entry.into_iter().flat_map(|entry| &entry.fields);
-        fields.filter(|(_, register)| register.value.is_some()).map(|(field, _)| field.clone()).collect()
+    pub(crate) fn fields_of(&self, name: &[u8]) -> Vec<Name> {
+        let fields = self.entry(name).into_iter().flat_map(Entry::registers);
+        fields.filter(|(_, register)| register.value.is_some()).map(|(field, _)| field.into()).collect()
     }
 
-    /// Everything there is to store, deletions included.
+    /// The fields of the filtered purges of exactly this name.
+    pub(crate) fn purge_fields_of(&self, name: &[u8]) -> Vec<Name> {
+        self.entry(name).into_iter().flat_map(Entry::purge_fields).map(Name::from).collect()
+    }
+
+    /// Everything there is to store, tombstones included.
     pub(crate) fn rows(&self) -> Vec<PolicyRow> {
-        let queues = self.queues.iter().map(|(name, entry)| (name.clone(), entry));
-        let prefixes = self.prefixes.iter().map(|(name, entry)| ([name, &b"*"[..]].concat().into(), entry));
         let mut rows = Vec::new();
-        let schedules = self.schedules.iter().map(|(name, entry)| (name.clone(), entry));
-        for (queue, entry) in queues.chain(prefixes).chain(schedules) {
-            rows.extend(entry.fields.iter().map(|(field, register)| PolicyRow {
-                queue: Box::clone(&queue),
-                field: field.clone(),
-                value: register.value.clone(),
-                stamp: Some(register.stamp),
-            }));
-            rows.extend(entry.pause_here.map(|pause| PolicyRow {
-                queue: Box::clone(&queue),
-                field: PolicyField::Pause.name().as_bytes().into(),
-                value: Some(pause.word().as_bytes().into()),
-                stamp: None,
-            }));
+        for (name, entry) in self.entries() {
+            rows.extend(entry.registers().map(|(field, register)| row_of(&name, field, register)));
+            rows.extend(entry.pause_here.map(|pause| local_pause_row(&name, Some(pause))));
         }
         rows
     }
 
-    /// Drops deletions that everybody knows by now.
+    /// The rows of exactly this name, without its local pause.
+    pub(crate) fn rows_of(&self, name: &[u8]) -> Vec<PolicyRow> {
+        let registers = self.entry(name).into_iter().flat_map(Entry::registers);
+        registers.map(|(field, register)| row_of(name, field, register)).collect()
+    }
+
+    /// The rows that have changed since the last call, in order; `None` if the whole map must be stored.
+    pub(super) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
+        self.unsaved.replace(Vec::new())
+    }
+
+    /// Drops the tombstones that have had their time.
     pub(super) fn drop_old_deletions(&mut self, now: UnixMillis) {
-        let oldest = HybridClock((now - DELETIONS_KEPT).0 << 16);
-        let (bytes, digests) = (&mut self.bytes, &mut self.digests);
+        self.drop_deletions(HybridClock((now - DELETIONS_KEPT).0 << 16));
+    }
+
+    /// Drops the tombstones up to this time.
+    pub(super) fn drop_deletions(&mut self, until: HybridClock) {
+        let (space, digests) = (&mut self.space, &mut self.digests);
         let all = [(&mut self.queues, &b""[..]), (&mut self.prefixes, b"*"), (&mut self.schedules, b"")];
         for (entries, end) in all {
             entries.retain(|name, entry| {
-                entry.fields.retain(|field, register| {
-                    let keep = register.value.is_some() || register.stamp.clock > oldest;
-                    if !keep {
+                entry.drop_deletions(|field, register| {
+                    let goes = register.stamp.clock <= until;
+                    if goes {
                         let name = [&**name, end].concat();
                         let digest = &mut digests[part_of(&name, field)];
                         *digest = digest.wrapping_sub(digest_of(&name, field, register));
-                        *bytes -= size_of_value(&name, field, register);
+                        space.remove(&name, field, register);
                     }
-                    keep
+                    goes
                 });
                 !entry.is_empty()
             });
         }
     }
 
-    /// Whether nothing was ever said, or nothing is left of it.
+    /// The time up to which half of the tombstones were made.
+    pub(super) fn median_deletion(&self) -> Option<HybridClock> {
+        let deleted =
+            self.entries().flat_map(|(_, entry)| entry.registers()).filter(|(_, row)| row.value.is_none());
+        let mut clocks: Vec<HybridClock> = deleted.map(|(_, register)| register.stamp.clock).collect();
+        let middle = clocks.len().checked_sub(1)? / 2;
+        Some(*clocks.select_nth_unstable(middle).1)
+    }
+
+    /// A sum over the tombstones up to this time.
+    pub(super) fn digest_of_deletions(&self, until: HybridClock) -> u64 {
+        let mut sum = 0u64;
+        for (name, entry) in self.entries() {
+            let deleted =
+                entry.registers().filter(|(_, row)| row.value.is_none() && row.stamp.clock <= until);
+            deleted.for_each(|(field, register)| sum = sum.wrapping_add(digest_of(&name, field, register)));
+        }
+        sum
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty() && self.prefixes.is_empty() && self.schedules.is_empty()
     }
 
     /// The names of the queues that are bound to topics, once for each binding.
     pub(crate) fn bound_queues(&self) -> impl Iterator<Item = &[u8]> {
-        let values = self.queues.values().chain(self.prefixes.values()).flat_map(Entry::values);
-        values.filter_map(|(field, _)| field.strip_prefix(BIND))
+        self.bound.iter().map(|(queue, _)| &**queue)
     }
 
-    /// The names with an entry of their own that are paused in some way.
-    pub(super) fn paused_queues(&self) -> Vec<Box<[u8]>> {
-        let paused = self.queues.keys().filter(|name| self.told(name).pause != PauseState::NONE);
-        paused.cloned().collect()
+    /// The topics and patterns that a queue is bound to.
+    pub(crate) fn topics_of(&self, queue: &[u8]) -> Vec<Name> {
+        let from = self.bound.range((Name::from(queue), Name::default())..);
+        from.take_while(|(bound, _)| **bound == *queue).map(|(_, topic)| topic.clone()).collect()
     }
 
-    /// Says what is known in one number for each part of the map.
+    /// Whether this binding exists.
+    pub(crate) fn is_bound(&self, topic: &[u8], queue: &[u8]) -> bool {
+        self.value(topic, &Binding::field_for(queue)).is_some()
+    }
+
+    /// One number for each part of the map.
     pub(crate) fn digests(&self) -> &[u64; PARTS] {
         &self.digests
     }
 
-    /// What the nodes tell each other of the parts that differ.
+    /// The replicated rows of the parts that differ.
     pub(crate) fn differing_rows(&self, differs: [bool; PARTS]) -> Vec<PolicyRow> {
-        let mut rows = self.rows();
-        rows.retain(|row| {
-            let part = part_of(&row.queue, &row.field);
-            row.stamp.is_some() && differs[part]
-        });
+        let mut rows = Vec::new();
+        for (name, entry) in self.entries() {
+            let registers = entry.registers().filter(|(field, _)| differs[part_of(&name, field)]);
+            rows.extend(registers.map(|(field, register)| row_of(&name, field, register)));
+        }
         rows
-    }
-
-    /// The time of the last purge of any queue.
-    pub(crate) fn last_purge(&self) -> UnixMillis {
-        let names = self.queues.keys().chain(self.prefixes.keys());
-        names.map(|name| self.told(name).last_purge()).max().unwrap_or(UnixMillis(0))
     }
 
     /// Forgets everything but the time.
     pub(crate) fn clear(&mut self) {
-        *self = PolicyMap { clock: self.clock, ..PolicyMap::default() };
+        let unsaved = self.unsaved.take().filter(|_| self.is_empty());
+        *self = PolicyMap { clock: self.clock, unsaved, ..PolicyMap::default() };
     }
 
-    /// Forgets what PAUSE said to this node alone.
+    /// Forgets the pauses of this node alone.
     pub(super) fn forget_pauses_here(&mut self) {
         for entries in [&mut self.queues, &mut self.prefixes] {
             entries.retain(|_, entry| {
                 entry.pause_here = None;
+                entry.resolved.take();
                 !entry.is_empty()
             });
         }
+        self.mark_all_unsaved();
     }
 
-    /// Whether a field is set for this queue, by its name or by a pattern.
-    pub(crate) fn is_set(&self, queue: &[u8], field: PolicyField) -> bool {
-        self.entries_for(queue, false).any(|(_, entry)| entry.value(field.name().as_bytes()).is_some())
-    }
-
-    /// Whether a field is set for this queue by its name.
-    pub(crate) fn is_set_exactly(&self, queue: &[u8], field: PolicyField) -> bool {
-        self.queues.get(queue).is_some_and(|entry| entry.value(field.name().as_bytes()).is_some())
-    }
-
-    /// The stamp of the oldest binding of a topic.
-    pub(crate) fn first_binding(&self, topic: &[u8]) -> Option<Stamp> {
-        let fields = self.entries_for(topic, false).flat_map(|(_, entry)| &entry.fields);
-        fields
-            .filter(|(field, register)| field.starts_with(BIND) && register.value.is_some())
-            .map(|(_, register)| register.stamp)
-            .min()
+    pub(super) fn mark_all_unsaved(&mut self) {
+        self.unsaved = None;
     }
 }
 
-impl Entry {
-    fn value(&self, field: &[u8]) -> Option<&[u8]> {
-        self.fields.get(field)?.value.as_deref()
-    }
+fn set_member<T: Ord>(set: &mut BTreeSet<T>, member: T, is_in: bool) {
+    _ = if is_in { set.insert(member) } else { set.remove(&member) };
+}
 
-    /// The fields that were not deleted, with their values.
-    fn values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.fields.iter().filter_map(|(field, register)| Some((&**field, register.value.as_deref()?)))
+fn row_of(name: &[u8], field: &[u8], register: &Register) -> PolicyRow {
+    PolicyRow {
+        queue: name.into(),
+        field: field.into(),
+        value: register.value.clone(),
+        stamp: Some(register.stamp),
     }
+}
 
-    fn is_tenant(&self) -> bool {
-        PolicyField::OF_TENANTS.iter().any(|field| self.value(field.name().as_bytes()).is_some())
-    }
-
-    fn is_empty(&self) -> bool {
-        self.fields.is_empty() && self.pause_here.is_none()
-    }
-
-    /// Fields and values that only a later version knows say nothing here.
-    fn apply(&self, policy: &mut Policy) {
-        let purged = policy.purged_until;
-        for field in PolicyField::ALL {
-            if let Some(value) = self.value(field.name().as_bytes()) {
-                let _ = policy.set(*field, value);
-            }
-        }
-        policy.purges.extend(self.values().filter_map(|(field, value)| Purge::read(field, value)));
-
-        // A purge of many queues holds for all of them, also for one that was purged by itself before.
-        policy.purged_until = policy.purged_until.max(purged);
-        if let Some(pause) = self.pause_here {
-            policy.pause = pause;
-        }
-    }
+fn local_pause_row(name: &[u8], pause: Option<PauseState>) -> PolicyRow {
+    let value = pause.map(|pause| pause.word().as_bytes().into());
+    PolicyRow { queue: name.into(), field: PAUSE.into(), value, stamp: None }
 }
 
 /// Whether a field belongs to a schedule, not to queues.
 pub(crate) fn is_of_schedule(field: &[u8]) -> bool {
     field.starts_with(b"cron")
-}
-
-fn size_of_value(name: &[u8], field: &[u8], register: &Register) -> usize {
-    VALUE_BYTES + name.len() + field.len() + register.value.as_ref().map_or(0, |value| value.len())
 }
 
 /// Where a value belongs, the same on all nodes.
@@ -529,6 +371,48 @@ fn split(name: &[u8]) -> (&[u8], bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn set(map: &mut PolicyMap, name: &str, field: &str, value: Option<&str>) {
+        let stamp = Some(map.next_stamp(UnixMillis(1), NodeId::from_bytes([1; 20])));
+        let value = value.map(|value| value.as_bytes().into());
+        assert!(map.insert(&PolicyRow {
+            queue: name.as_bytes().into(),
+            field: field.as_bytes().into(),
+            value,
+            stamp
+        }));
+    }
+
+    #[test]
+    fn a_policy_is_resolved_once_until_it_changes() {
+        let mut map = PolicyMap::new(&[]);
+        set(&mut map, "news.a", "bind/q", Some("kind = a"));
+        let first = map.told(b"news.a");
+        set(&mut map, "other*", "retry", Some("5s"));
+        assert!(std::ptr::eq::<Policy>(&*first, &*map.told(b"news.a")));
+        set(&mut map, "news*", "max-length", Some("5"));
+        assert_eq!((map.told(b"news.a").max_length, map.told(b"news.a").is_topic()), (5, true));
+        set(&mut map, "news.a", "bind/q", None);
+        assert!(std::ptr::eq::<Policy>(&*map.told(b"news.a"), &*map.told(b"news.b")));
+        assert_eq!((map.bound_queues().count(), map.first_binding(b"news.a")), (0, None));
+    }
+
+    #[test]
+    fn a_job_is_tested_only_against_the_purges_that_came_after_it() {
+        let mut map = PolicyMap::new(&[]);
+        for time in 1..=500 {
+            let name = if time % 2 == 0 { "q" } else { "*" };
+            set(&mut map, name, &format!("purged-until where n = {time}"), Some(&format!("{time}000")));
+        }
+        let tests = |created: u64| {
+            let count = std::cell::Cell::new(0);
+            map.told(b"q").has_purged(crate::types::Ctime::at(UnixMillis(created)), |_| {
+                count.replace(count.get() + 1) > 500
+            });
+            count.get()
+        };
+        assert_eq!([tests(500_001), tests(497_500), tests(1)], [0, 3, 500]);
+    }
 
     #[test]
     fn nodes_agree_on_one_of_two_values_with_the_same_stamp() {

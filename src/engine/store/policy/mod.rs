@@ -3,6 +3,7 @@
 //! A queue holds the policy that applies to it, resolved when the queue is created and again when the map changes. A queue
 //! without any holds an empty pointer.
 
+pub(super) mod deletions;
 pub(crate) mod map;
 pub(crate) mod users;
 
@@ -17,6 +18,7 @@ use crate::engine::api::policy::purge::is_of_purge;
 use crate::engine::api::request::PauseState;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
+use crate::types::extras::MAX_TARGETS;
 use crate::types::{Ctime, JobImage, Millis, PolicyRow, UnixMillis};
 use map::{PolicyMap, QueuePolicy, SCHEDULE_FIELDS};
 use users::UserRows;
@@ -25,6 +27,9 @@ use users::UserRows;
 const STORED_EVERY: Millis = Millis(1000);
 /// The same if nothing has changed but the last runs of schedules. After a crash of all nodes their jobs are found by their keys.
 const RUNS_STORED_EVERY: Millis = Millis(10_000);
+
+/// Most bytes of a topic's bindings while a member reads no extras beyond 256 KiB. A job may list each queue twice.
+const MAX_TARGETS_OF_EARLIER_RELEASES: usize = 80 * 1024;
 
 /// How often old deletions are looked for.
 const TIDY_EVERY: Millis = Millis(3_600_000);
@@ -80,6 +85,12 @@ impl Store {
         id.map_or_else(|| self.queues.policies.told(name), |id| self.queues.policy(id))
     }
 
+    /// The limit on the bindings of one topic, which every member must be able to read in a job.
+    pub(crate) fn max_binding_bytes(&self) -> usize {
+        let are_all_able = self.nodes.those_known_without(Features::LARGE_POLICIES).is_empty();
+        if are_all_able { MAX_TARGETS } else { MAX_TARGETS_OF_EARLIER_RELEASES }
+    }
+
     /// Takes up what the last run has stored.
     pub(crate) fn load_policies(&mut self, nodes: &NodesConf) {
         let (users, policies): (Vec<_>, Vec<_>) =
@@ -105,6 +116,7 @@ impl Store {
         self.storing_policies.at_once();
         self.note_purges(&rows);
         self.tell_policies(name, rows, out);
+        self.collect_deletions(out);
     }
 
     /// Queues that the name stands for do what they are told now.
@@ -124,7 +136,7 @@ impl Store {
 
     /// These values were set, here or elsewhere: reports the purges among them.
     pub(crate) fn note_purges(&mut self, rows: &[PolicyRow]) {
-        for row in rows.iter().filter(|row| is_of_purge(&row.field)) {
+        for row in rows.iter().filter(|row| is_of_purge(&row.field) && row.value.is_some()) {
             self.date_jobs_after(self.queues.policies.told(&row.queue).last_purge());
             self.emit(Event::Purged(row.queue.clone()));
         }
@@ -155,6 +167,7 @@ impl Store {
             self.storing_policies.at_once();
         }
         self.tell_policies(name, rows, out);
+        self.collect_deletions(out);
     }
 
     /// Another node has told something about a schedule.
@@ -179,8 +192,7 @@ impl Store {
     /// Stores the map before the reply that follows: nobody is told OK about a change that a restart would forget.
     pub(crate) fn store_policies(&mut self, out: &mut Effects) {
         if self.storing_policies.due.is_some() {
-            self.nodes.must_be_saved();
-            self.save_changed_nodes(out);
+            self.save_nodes(out);
         }
     }
 
@@ -217,6 +229,7 @@ impl Store {
     /// All that the append-only file holds was taken up.
     pub(crate) fn pauses_were_restored(&mut self) {
         if !self.storing_policies.keeps_pauses {
+            self.queues.policies.mark_all_unsaved();
             self.store_policies_soon();
         }
         self.storing_policies.keeps_pauses = true;
@@ -226,7 +239,9 @@ impl Store {
     fn tell_policies(&mut self, name: &[u8], rows: Vec<PolicyRow>, out: &mut Effects) {
         let able = self.nodes.those_with(Features::SKIPS);
         let pauses = rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes());
-        self.nodes.send_all(able, &Message::Policies { rows }, out);
+        for rows in rows.chunks(ROWS) {
+            self.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
+        }
         if pauses && !name.ends_with(b"*") {
             let PauseState { input, output } = self.queues.policies.told(name).pause;
             let message = Message::Pause { queue: name.to_vec().into(), input, output };
@@ -265,9 +280,16 @@ impl Store {
 
     #[cold]
     fn save_nodes(&mut self, out: &mut Effects) {
+        self.storing_policies.stored(self.rt.now);
+        let changes = self.queues.policies.take_unsaved().zip(self.users.take_unsaved());
+        if let Some((policies, users)) =
+            changes.filter(|_| out.appends_policies() && !self.nodes.is_unsaved())
+        {
+            let changes = NodesConf { policies: [policies, users].concat(), ..NodesConf::default() };
+            return out.push(Effect::SaveNodes(Box::new(changes)));
+        }
         self.nodes.saved();
         self.queues.policies.drop_old_deletions(self.rt.now);
-        self.storing_policies.stored(self.rt.now);
         out.push(Effect::SaveNodes(Box::new(self.nodes_conf())));
     }
 

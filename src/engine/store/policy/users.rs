@@ -10,7 +10,7 @@ use crate::bus::{Features, Message};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{UserRules, UsersChange};
 use crate::engine::store::Store;
-use crate::types::{HybridClock, PolicyRow, Stamp};
+use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
 
 /// What this node knows of users.
 #[derive(Debug, Default)]
@@ -34,6 +34,10 @@ impl UserRows {
     pub(crate) fn rows(&self) -> Vec<PolicyRow> {
         let file = self.file.iter().map(|(name, rules)| row(name.clone(), Some(rules.clone()), None));
         self.map.rows().into_iter().chain(file).collect()
+    }
+
+    pub(super) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
+        self.map.take_unsaved()
     }
 
     /// What other nodes may hear, if there is anything.
@@ -79,9 +83,8 @@ impl Store {
 
     /// Changes users, stores them and tells the other nodes.
     pub(crate) fn change_users(&mut self, change: UsersChange, out: &mut Effects) {
-        /// A node remembers removed users for as long as it has this much room, so that no old file brings them back.
-        const SPARE_BYTES: usize = 2 << 20;
-        if !self.users.map.has_room_for(SPARE_BYTES) {
+        // A node remembers removed users for as long as it has room, so that no old file brings them back.
+        if self.users.map.has_many_deletions() {
             self.users.map.drop_old_deletions(self.rt.now);
         }
         let stamp = match change.yields {
@@ -109,7 +112,7 @@ impl Store {
     pub(crate) fn take_user(&mut self, row: &PolicyRow) {
         if self.users.map.insert(row) {
             self.users.version += 1;
-            self.nodes.must_be_saved();
+            self.storing_policies.not_later_than(UnixMillis(0));
         }
     }
 }

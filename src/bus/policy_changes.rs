@@ -1,0 +1,71 @@
+//! Changes of policies that are appended to `nodes.conf`, so that storing one does not rewrite the file.
+//!
+//! They follow the line [`CHANGES_FOLLOW`], after which a line that a crash has torn is skipped. Each is a `vars` line with a
+//! mark at both ends. Earlier releases skip the marks and read the row, since the latest stamp wins in any order.
+
+use std::collections::BTreeMap;
+
+use crate::types::PolicyRow;
+
+/// The last line of a table to which changes may be appended.
+pub(crate) const CHANGES_FOLLOW: &str = "vars changes follow";
+const BEGIN: &str = "vars change begin policy ";
+const END: &str = " change end";
+
+/// The lines for these changes. A row without stamp and value removes a local pause.
+pub(crate) fn change_lines(rows: &[PolicyRow]) -> String {
+    rows.iter().map(|row| [BEGIN, &row.word(), END, "\n"].concat()).collect()
+}
+
+/// Whether a line is a change, or a piece of one.
+pub(super) fn is_change(line: &str) -> bool {
+    line.starts_with(BEGIN) || line.contains('\0')
+}
+
+/// The row of a complete change.
+pub(super) fn parse_change(line: &str) -> Option<PolicyRow> {
+    PolicyRow::parse(
+        line.trim_end().strip_prefix(BEGIN)?.strip_suffix(END).filter(|word| !word.contains('\0'))?,
+    )
+}
+
+/// Applies changes to rows. A changed row moves to the end, because a replicated pause cancels an earlier local one.
+pub(super) fn apply_changes(rows: &mut Vec<PolicyRow>, changes: Vec<PolicyRow>) {
+    if changes.is_empty() {
+        return;
+    }
+    rows.extend(changes);
+    let key = |row: &PolicyRow| (row.queue.clone(), row.field.clone(), row.stamp.is_some());
+    let last: BTreeMap<_, usize> = rows.iter().enumerate().map(|(at, row)| (key(row), at)).collect();
+    let mut places = 0..;
+    rows.retain(|row| places.next() == Some(last[&key(row)]) && (row.stamp.is_some() || row.value.is_some()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bus::NodesConf;
+    use crate::types::{HybridClock, NodeId, Stamp};
+
+    #[test]
+    fn a_file_that_is_cut_or_zeroed_anywhere_in_its_changes_has_only_whole_ones() {
+        let node = NodeId::from_bytes([1; 20]);
+        let row = |clock: u64| PolicyRow {
+            queue: (*b"q").into(),
+            field: (*b"retry").into(),
+            value: Some(format!("{clock}00s").into_bytes().into()),
+            stamp: Some(Stamp { clock: HybridClock(clock), node }),
+        };
+        let table = NodesConf { policies: vec![row(1)], ..NodesConf::alone(node, 7711) };
+        let (table, changes) = (format!("{table}{CHANGES_FOLLOW}\n"), change_lines(&[row(2), row(3)]));
+        let read =
+            |changes: &str| NodesConf::parse(format!("{table}{changes}").as_bytes()).expect(changes).policies;
+        for at in 0..=changes.len() {
+            let whole = changes[..at].matches(END).count() as u64;
+            assert_eq!(read(&changes[..at]), [row(1 + whole)]);
+            let hole = "\0".repeat(8.min(changes.len() - at));
+            let rows = read(&[&changes[..at], &hole, &changes[at + hole.len()..]].concat());
+            assert!([[row(1)], [row(2)], [row(3)]].iter().any(|known| *rows == *known), "{rows:?}");
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! What applies to a queue. The most specific value wins, field by field: the queue's own, then that of the longest prefix.
+//!
+//! The result is cached in the most specific entry, so a job parses nothing, whether its queue exists or not.
+
+use std::ops::{Bound, Deref};
+use std::sync::Arc;
+
+use super::entry::Entry;
+use super::{PolicyMap, split};
+use crate::engine::api::policy::binding::Binding;
+use crate::engine::api::policy::{Policy, PolicyField};
+use crate::engine::api::request::PauseState;
+use crate::types::{Stamp, UnixMillis};
+
+/// The policy of one queue. The default policy needs no allocation.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct QueuePolicy(Option<Arc<Resolved>>);
+
+#[derive(Debug)]
+struct Resolved {
+    policy: Policy,
+    is_topic: bool,
+    has_own_bindings: bool,
+}
+
+#[cfg(test)]
+impl From<Policy> for QueuePolicy {
+    fn from(policy: Policy) -> QueuePolicy {
+        QueuePolicy(Some(Arc::new(Resolved { policy, is_topic: false, has_own_bindings: false })))
+    }
+}
+
+static DEFAULT: Policy = Policy::DEFAULT;
+
+impl Deref for QueuePolicy {
+    type Target = Policy;
+
+    #[inline]
+    fn deref(&self) -> &Policy {
+        self.0.as_deref().map_or(&DEFAULT, |resolved| &resolved.policy)
+    }
+}
+
+impl QueuePolicy {
+    /// Whether queues are bound to this one. [`PolicyMap::bindings`] lists them.
+    #[inline]
+    pub(crate) fn is_topic(&self) -> bool {
+        self.0.as_ref().is_some_and(|resolved| resolved.is_topic)
+    }
+
+    /// Whether queues are bound to this one by its name. Such a topic stays while it is idle, and with it its counters.
+    pub(crate) fn has_own_bindings(&self) -> bool {
+        self.0.as_ref().is_some_and(|resolved| resolved.has_own_bindings)
+    }
+}
+
+/// Where the value of a field comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Default,
+    /// It was set for this name, which may end with `*`.
+    SetFor(Vec<u8>),
+    /// PAUSE, without BCAST, for this name.
+    PausedHere(Vec<u8>),
+}
+
+/// An entry that applies to a name.
+struct Match<'a> {
+    text: &'a [u8],
+    is_prefix: bool,
+    entry: &'a Entry,
+}
+
+impl Match<'_> {
+    fn name(&self) -> Vec<u8> {
+        [self.text, if self.is_prefix { b"*" } else { b"" }].concat()
+    }
+}
+
+impl PolicyMap {
+    /// The policy of a queue.
+    #[inline]
+    pub(crate) fn told(&self, queue: &[u8]) -> QueuePolicy {
+        // ADDJOB asks for each job whose queue does not exist yet, and most clusters have no policies.
+        if self.queues.is_empty() && self.prefixes.is_empty() {
+            return QueuePolicy(None);
+        }
+        self.cached_policy(queue)
+    }
+
+    fn cached_policy(&self, queue: &[u8]) -> QueuePolicy {
+        let Some(found) = self.matches(queue, false).next_back() else { return QueuePolicy(None) };
+        found.entry.resolved.get_or_init(|| self.resolve(queue)).clone()
+    }
+
+    fn resolve(&self, queue: &[u8]) -> QueuePolicy {
+        let mut resolved = Resolved { policy: Policy::DEFAULT, is_topic: false, has_own_bindings: false };
+        for found in self.matches(queue, false) {
+            found.entry.apply(&mut resolved.policy);
+            let has_bindings = found.entry.binding_bytes() > 0;
+            resolved.is_topic |= has_bindings;
+            resolved.has_own_bindings = has_bindings && !found.is_prefix;
+            resolved.policy.tenants.extend(found.entry.is_tenant().then(|| found.name().into()));
+        }
+        let policy = &mut resolved.policy;
+        policy.says_more = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
+        QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
+    }
+
+    /// The entry of a name has changed: drops the cached policies that depend on it.
+    pub(super) fn invalidate(&mut self, name: &[u8]) {
+        let (text, is_prefix) = split(name);
+        if !is_prefix {
+            return self.queues.get_mut(text).into_iter().for_each(|entry| drop(entry.resolved.take()));
+        }
+        self.prefix_lengths.insert(text.len());
+        for entries in [&mut self.queues, &mut self.prefixes] {
+            let from = entries.range_mut::<[u8], _>((Bound::Included(text), Bound::Unbounded));
+            from.take_while(|(name, _)| name.starts_with(text))
+                .for_each(|(_, entry)| drop(entry.resolved.take()));
+        }
+    }
+
+    /// The entries that apply to a name, the most specific last. The name may end with `*` itself.
+    fn matches<'a>(
+        &'a self,
+        name: &'a [u8],
+        less_specific_only: bool,
+    ) -> impl DoubleEndedIterator<Item = Match<'a>> {
+        let (text, is_prefix) = split(name);
+        let end = if is_prefix && less_specific_only { text.len() } else { text.len() + 1 };
+        let prefixes = self.prefix_lengths.range(..end).filter_map(move |len| {
+            let text = &text[..*len];
+            Some(Match { text, is_prefix: true, entry: self.prefixes.get(text)? })
+        });
+        // A queue whose own name ends with `*` has the policy of that prefix.
+        let own = if is_prefix || less_specific_only { None } else { self.queues.get(text) };
+        let own = own.map(|entry| Match { text, is_prefix: false, entry });
+        prefixes.chain(own).filter(|found| found.entry.has_effect())
+    }
+
+    /// The values of exactly this name, if they make it a tenant.
+    pub(crate) fn tenant(&self, name: &[u8]) -> Option<Policy> {
+        let mut policy = Policy::DEFAULT;
+        self.entry(name).filter(|entry| entry.is_tenant())?.apply(&mut policy);
+        Some(policy)
+    }
+
+    /// The policy that a name would have without its own values.
+    pub(crate) fn inherited(&self, name: &[u8]) -> Policy {
+        let mut policy = Policy::DEFAULT;
+        self.matches(name, true).for_each(|found| found.entry.apply(&mut policy));
+        policy
+    }
+
+    /// The value of each of these fields, and where it comes from.
+    pub(crate) fn explain(&self, name: &[u8], fields: &[PolicyField]) -> Vec<(Vec<u8>, Source)> {
+        let mut values: Vec<_> =
+            fields.iter().map(|field| (Policy::DEFAULT.show(*field), Source::Default)).collect();
+        for found in self.matches(name, false) {
+            for (field, explained) in fields.iter().zip(&mut values) {
+                if let Some(value) = found.entry.value(field.name().as_bytes())
+                    && field.parse(value).is_ok()
+                {
+                    *explained = (value.into(), Source::SetFor(found.name()));
+                }
+                if let (PolicyField::Pause, Some(pause)) = (field, found.entry.pause_here) {
+                    *explained = (pause.word().into(), Source::PausedHere(found.name()));
+                }
+            }
+        }
+        values
+    }
+
+    /// The paused queues that have an entry of their own.
+    pub(crate) fn paused_queues(&self) -> Vec<Box<[u8]>> {
+        self.queues.keys().filter(|name| self.resolve(name).pause != PauseState::NONE).cloned().collect()
+    }
+
+    /// The time of the last purge of any queue.
+    pub(crate) fn last_purge(&self) -> UnixMillis {
+        let of_entry = |entry: &Entry| {
+            let mut policy = Policy::DEFAULT;
+            entry.apply(&mut policy);
+            policy.last_purge()
+        };
+        self.queues.values().chain(self.prefixes.values()).map(of_entry).max().unwrap_or(UnixMillis(0))
+    }
+
+    /// Whether a field is set for this queue, by its name or by a pattern.
+    pub(crate) fn is_set(&self, queue: &[u8], field: PolicyField) -> bool {
+        self.matches(queue, false).any(|found| found.entry.value(field.name().as_bytes()).is_some())
+    }
+
+    /// Whether a field is set for this queue by its name.
+    pub(crate) fn is_set_exactly(&self, queue: &[u8], field: PolicyField) -> bool {
+        self.queues.get(queue).is_some_and(|entry| entry.value(field.name().as_bytes()).is_some())
+    }
+
+    /// The bindings of a topic, by its name and by patterns.
+    pub(crate) fn bindings<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a Binding> {
+        self.matches(topic, false).flat_map(|found| found.entry.bindings())
+    }
+
+    /// The stamp of the oldest binding of a topic.
+    pub(crate) fn first_binding(&self, topic: &[u8]) -> Option<Stamp> {
+        self.matches(topic, false).filter_map(|found| found.entry.first_binding()).min()
+    }
+
+    /// The size of the bindings of a topic; for a pattern, of the largest topic that it matches.
+    pub(crate) fn binding_bytes(&self, topic: &[u8]) -> usize {
+        let of_topic = |name: &[u8]| self.matches(name, false).map(|found| found.entry.binding_bytes()).sum();
+        let (text, is_prefix) = split(topic);
+        let from = self.topics.range::<[u8], _>((Bound::Included(text), Bound::Unbounded));
+        let below = from.take_while(|name| is_prefix && name.starts_with(text));
+        below.map(|name| of_topic(name)).fold(of_topic(topic), usize::max)
+    }
+}

@@ -1,0 +1,109 @@
+//! The limits of the map. Values, tombstones and purges are counted apart, so that only values can fill it.
+
+use super::PolicyMap;
+use super::entry::Register;
+use crate::engine::api::policy::purge::is_of_purge;
+
+/// Most bytes of values.
+const MAX_BYTES: usize = 4 << 20;
+/// The part of those bytes that only users of all queues can fill.
+const RESERVED_BYTES: usize = MAX_BYTES / 4;
+/// Most bytes of values after a pause or a replacement, which are accepted in a full map too.
+const MAX_BYTES_IF_URGENT: usize = MAX_BYTES + RESERVED_BYTES;
+/// From this size on, the nodes agree to drop the older tombstones.
+const COLLECTED_FROM: usize = 1 << 20;
+/// Beyond so many bytes of tombstones, which means that a node is away, no value is added.
+const MAX_DELETED_BYTES: usize = 4 << 20;
+/// What a row is counted beside its text.
+pub(crate) const VALUE_BYTES: usize = 100;
+
+/// Bytes in use.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Space {
+    values: usize,
+    deletions: usize,
+    purges: usize,
+}
+
+impl Space {
+    pub(super) fn add(&mut self, name: &[u8], field: &[u8], register: &Register) {
+        *self.account(field, register) += size_of_row(name, field, register.value.as_deref());
+    }
+
+    pub(super) fn remove(&mut self, name: &[u8], field: &[u8], register: &Register) {
+        *self.account(field, register) -= size_of_row(name, field, register.value.as_deref());
+    }
+
+    fn account(&mut self, field: &[u8], register: &Register) -> &mut usize {
+        match register.value {
+            None => &mut self.deletions,
+            Some(_) if is_of_purge(field) => &mut self.purges,
+            Some(_) => &mut self.values,
+        }
+    }
+
+    /// Whether values from other nodes are ignored. Nodes that add at the same time can exceed the limit together.
+    pub(super) fn is_flooded(&self) -> bool {
+        self.values > 2 * MAX_BYTES
+    }
+}
+
+fn size_of_row(name: &[u8], field: &[u8], value: Option<&[u8]>) -> usize {
+    VALUE_BYTES + name.len() + field.len() + value.map_or(0, <[u8]>::len)
+}
+
+impl PolicyMap {
+    /// How many bytes this value would add, beyond the one that it replaces.
+    pub(crate) fn growth(&self, name: &[u8], field: &[u8], value: &[u8]) -> usize {
+        match self.value(name, field) {
+            Some(old) => value.len().saturating_sub(old.len()),
+            None => size_of_row(name, field, Some(value)),
+        }
+    }
+
+    /// Whether there is room for so many bytes of new values.
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        bytes == 0 || (self.space.values + bytes <= MAX_BYTES && self.space.deletions <= MAX_DELETED_BYTES)
+    }
+
+    /// The same for a pause, or for longer values in place of existing ones.
+    pub(crate) fn has_urgent_room_for(&self, bytes: usize) -> bool {
+        bytes == 0 || self.space.values + bytes <= MAX_BYTES_IF_URGENT
+    }
+
+    /// Whether users of some queues may exceed their share to purge a queue that exists.
+    pub(crate) fn has_room_for_purges(&self) -> bool {
+        self.space.purges <= MAX_BYTES
+    }
+
+    /// The same to resume one that a pattern has paused.
+    pub(crate) fn has_room_for_resuming(&self) -> bool {
+        self.space.values <= MAX_BYTES - RESERVED_BYTES / 2 && self.space.deletions <= MAX_DELETED_BYTES
+    }
+
+    pub(crate) fn has_many_deletions(&self) -> bool {
+        self.space.deletions > COLLECTED_FROM
+    }
+
+    /// Whether a user of some queues may store so many more bytes. `is_own` tells the names that the user can change.
+    ///
+    /// A user may fill as much as remains free for the others, so the share adapts to their number and needs no setting.
+    pub(crate) fn has_share_for(&self, more: usize, is_own: impl Fn(&[u8]) -> bool) -> bool {
+        let Some(free) = (MAX_BYTES - RESERVED_BYTES).checked_sub(self.space.values + more) else {
+            return false;
+        };
+        // Tombstones count only while they cannot be dropped.
+        let counts_deletions = self.space.deletions > 2 * COLLECTED_FROM;
+        let fits = |used: Space| {
+            used.values + used.purges + if counts_deletions { used.deletions } else { 0 } + more <= free
+        };
+        if fits(self.space) {
+            return true;
+        }
+        let mut own = Space::default();
+        for (name, entry) in self.entries().filter(|(name, _)| is_own(name)) {
+            entry.registers().for_each(|(field, register)| own.add(&name, field, register));
+        }
+        fits(own)
+    }
+}

@@ -1,0 +1,77 @@
+"""Policies, bindings and purges, and the files that store them."""
+
+from .frame import Run, scenario, wait_until
+
+CHANGES = 100
+JOBS = 20_000
+
+
+def _bind(run: Run, *condition: str) -> None:
+    run.client.pipeline(("QBIND", "news", f"subscriber.{number}", *condition) for number in range(run.n))
+
+
+@scenario(n=2_000)
+def change(run: Run) -> None:
+    """Pipelined changes beside N values."""
+    fields = ("retry", 5, "ttl", 60, "keep", 1, "aging", 1, "max-length", 9)
+    fields += ("dead-ttl", 9, "in-flight", 9, "max-deliveries", 9, "replicate", 1, "working-limit", 9)
+    run.client.pipeline(("QCONF", "SET", f"old.{number}", *fields) for number in range(run.n // 10))
+    run.client.call("CLUSTER", "SAVECONFIG")
+    for command in (
+        "QCONF SET q# retry 5",
+        "QBIND news q#",
+        "CRON SET c# @yearly QUEUE q BODY x",
+        "ACL SETUSER u# on nopass",
+    ):
+        with run.measure(CHANGES, command.split()[0]):
+            run.client.pipeline(command.replace("#", str(number)).split() for number in range(CHANGES))
+
+
+@scenario(n=10_000, cluster=True)
+def churn(run: Run) -> None:
+    """QCONF SET and DEL on new names."""
+    with run.measure(run.n):
+        run.client.pipeline(
+            ("QCONF", verb, f"session.{number}", *value)
+            for number in range(run.n)
+            for verb, value in (("SET", ("retry", "5")), ("DEL", ()))
+        )
+
+
+@scenario(n=1_000)
+def bind(run: Run) -> None:
+    """Binding N queues to a topic in use, and adding jobs that each of them gets."""
+    run.client.call("QBIND", "news", "first")
+    run.client.call("ADDJOB", "news", "x", 0)
+    with run.measure(run.n, "QBIND"):
+        _bind(run)
+    with run.measure(10 * run.n, "fan-out"):
+        run.client.pipeline([("ADDJOB", "news", "x", 0)] * 10, depth=1)
+
+
+@scenario(n=50, cluster=True)
+def topic_replica(run: Run) -> None:
+    """Three replicas of jobs for a topic with N bindings, none of which they match."""
+    _bind(run, "WHERE", "kind = other")
+    wait_until(lambda: all(len(client.call("QBINDINGS")) == run.n for client in run.clients), "the bindings")
+    with run.measure(2_000):
+        run.client.pipeline([("ADDJOB", "news", "x", 0, "REPLICATE", 3)] * 2_000)
+        run.wait_for_jobs(0)
+
+
+@scenario(n=50, cluster=True)
+def after_purges(run: Run) -> None:
+    """ADDJOB after N filtered purges."""
+    run.client.pipeline(("QPURGE", "q", "WHERE", f"customer = {number}") for number in range(run.n))
+    for step, options in (("queued", ()), ("delayed", ("DELAY", "1h"))):
+        with run.measure(JOBS, step):
+            run.client.pipeline([("ADDJOB", "q", "x", 0, "REPLICATE", 3, *options)] * JOBS)
+
+
+@scenario(n=10_000, options=("--appendonly", "yes", "--auto-aof-rewrite-min-size", "4mb"))
+def drained_aof(run: Run) -> None:
+    """Draining a backlog of 1 KB jobs, until the AOF has shrunk."""
+    ids = run.client.add_jobs("q", run.n, body="x" * 1000)
+    with run.measure(run.n):
+        run.client.acknowledge(ids)
+        wait_until(lambda: run.total("aof_current_size") <= 4 << 20, "a rewrite")
