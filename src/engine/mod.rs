@@ -21,6 +21,9 @@ mod background;
 mod cluster;
 mod delivery;
 mod features;
+#[cfg(test)]
+#[path = "tests/many_queues_tests.rs"]
+mod many_queues_tests;
 mod replication;
 #[cfg(test)]
 #[path = "tests/restore_tests.rs"]
@@ -354,7 +357,10 @@ impl Engine {
             Request::Move { from, what } => {
                 self.features.moves.move_jobs(&mut self.store, &mut self.replicator, from, &what, out)
             }
-            Request::QPurge { queue, filter } => purge::purge(&mut self.store, queue, filter.as_deref(), out),
+            Request::QPurge { queue, filter } => {
+                let reply = purge::purge(&mut self.store, queue, filter.as_deref(), out);
+                return self.features.purges.reply_when_purged(&mut self.store, client, reply, out);
+            }
             _ => unreachable!("the caller has handled the others"),
         };
         out.reply(client, reply);

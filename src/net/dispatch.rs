@@ -317,6 +317,10 @@ impl Transaction {
 pub(super) fn without_waiting(request: Request<'_>) -> Request<'_> {
     match request {
         Request::GetJob(get) => Request::GetJob(GetJob { wait: Wait::No, ..get }),
+        Request::GetByPattern(mut get) => {
+            get.wait = Wait::No;
+            Request::GetByPattern(get)
+        }
         other => other,
     }
 }

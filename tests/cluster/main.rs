@@ -45,6 +45,7 @@ mod promises;
 mod repair;
 mod replay;
 mod rest;
+mod scaling;
 mod schedules;
 mod talk;
 mod topics;

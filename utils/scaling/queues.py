@@ -38,6 +38,8 @@ def pattern(run: Run) -> None:
 @scenario(n=10_000, cluster=True)
 def scan_global(run: Run) -> None:
     """A full QSCAN GLOBAL."""
+    # Paused queues do not offer their jobs, whose messages would be counted too.
+    run.client.call("QCONF", "SET", "news.*", "pause", "out")
     _fill(run)
     cursor, seen = b"", 0
     with run.measure(run.n):

@@ -6,7 +6,7 @@
 //! Invariants: a client waits at most once; a line counts exactly its places that are not void.
 
 use super::Delivery;
-use super::patterns::PatternWait;
+use super::patterns::{LOOK_AGAIN, MOST_LINES, PatternWait};
 use super::routing::matching::POLL;
 use super::routing::transfer::Need;
 use crate::engine::api::effect::Effects;
@@ -37,7 +37,7 @@ struct Waiter {
 /// What a client goes on with after waiting in vain.
 #[derive(Debug)]
 enum Next {
-    /// It named its queues by a pattern, which may match other queues by then.
+    /// It named its queues by a pattern, and looks at them again.
     Pattern(PatternWait),
     /// It has waited for a permit of one queue, and now takes from all of its queues.
     Fetch { queues: Vec<Box<[u8]>>, count: u64, wait: Wait },
@@ -65,6 +65,14 @@ impl Waiters {
     pub(crate) fn is_live(&self, key: WaiterKey) -> bool {
         let slot = &self.slots[key.slot as usize];
         slot.serial == key.serial && slot.waiter.is_some()
+    }
+
+    /// Whether a client that waits stands in the line of a queue.
+    pub(super) fn is_in_line(&self, key: WaiterKey, queue: QueueId) -> bool {
+        self.slots[key.slot as usize]
+            .waiter
+            .as_ref()
+            .is_some_and(|waiter| waiter.queues.binary_search(&queue).is_ok())
     }
 
     fn insert(&mut self, waiter: Waiter) -> WaiterKey {
@@ -222,7 +230,7 @@ impl Delivery {
     }
 
     /// Adds the next job of a queue to the rows, if one may go. The client wants so many more.
-    fn hand_out(
+    pub(super) fn hand_out(
         &mut self,
         store: &mut Store,
         name: QueueId,
@@ -244,6 +252,10 @@ impl Delivery {
     /// No job may go: asks for the votes and the permit that the next job lacks. True if a job may go now.
     #[cold]
     fn frees_a_job(&mut self, store: &mut Store, name: QueueId, wanted: u64, out: &mut Effects) -> bool {
+        if store.queues.queue(name).is_some_and(Queue::is_purging) {
+            store.skip_purged(name);
+            store.signal(name);
+        }
         if store.queues.queue(name).is_some_and(Queue::has_groups) {
             self.call_votes(store, name, wanted, out);
         }
@@ -303,7 +315,7 @@ impl Delivery {
         );
     }
 
-    /// A client waits in the lines of queues that it named by a pattern, until it is looked for others.
+    /// A client waits in the lines of queues that it named by a pattern, and looks again at `until`.
     pub(super) fn wait_in_lines(
         &mut self,
         store: &mut Store,
@@ -312,7 +324,7 @@ impl Delivery {
         until: UnixMillis,
         pattern: PatternWait,
         out: &mut Effects,
-    ) {
+    ) -> WaiterKey {
         queues.sort_unstable();
         queues.dedup();
         let (with, lease, queues) = (pattern.with, pattern.lease, queues.into_boxed_slice());
@@ -321,7 +333,34 @@ impl Delivery {
             store,
             Waiter { client, queues, deadline: until, with, lease, polls: None, next },
             out,
-        );
+        )
+    }
+
+    /// A client that waits by a pattern joins one more line. If it stands in too many, it looks again soon instead: false.
+    pub(super) fn join_line(
+        &mut self,
+        store: &mut Store,
+        key: WaiterKey,
+        name: QueueId,
+        out: &mut Effects,
+    ) -> bool {
+        let waiter = self.waiters.slots[key.slot as usize].waiter.as_mut().expect("the client waits");
+        let queue = store.queues.open(name, store.rt.now);
+        if waiter.queues.len() >= MOST_LINES && !queue.has_next() {
+            waiter.deadline = waiter.deadline.min(store.rt.now + LOOK_AGAIN);
+            store.rt.blocked.insert_until(waiter.client, WaitsFor::Job(key.slot), waiter.deadline);
+            store.rt.work_by(waiter.deadline);
+            return false;
+        }
+        queue.line.join(key, false);
+        let (before, behind) = waiter.queues.split_at(waiter.queues.partition_point(|queue| *queue < name));
+        waiter.queues = [before, &[name], behind].concat().into();
+        store.memory.waiters += LINE_BYTES;
+        if !store.nodes.is_alone() {
+            self.keep_asking(store, name, out);
+            store.ready.push(name);
+        }
+        true
     }
 
     fn join_lines(&mut self, store: &mut Store, waiter: Waiter, out: &mut Effects) -> WaiterKey {
@@ -356,15 +395,19 @@ impl Delivery {
     fn unblock(&mut self, store: &mut Store, slot: u32) -> Waiter {
         let waiter = self.waiters.remove(slot);
         store.rt.blocked.remove(waiter.client);
-        if waiter.next.is_some() {
-            self.waiters.for_permits.retain(|(_, key)| key.slot != slot);
+        match waiter.next.as_deref() {
+            None => {}
+            Some(Next::Pattern(pattern)) => self.patterns.leave(store, pattern),
+            Some(Next::Fetch { .. }) => self.waiters.for_permits.retain(|(_, key)| key.slot != slot),
         }
         store.memory.waiters -= waiter_bytes(&waiter.queues);
         for name in &waiter.queues {
             let queue = store.queues.queue_mut(*name).expect("a queue with waiting clients stays");
             queue.line.leave(waiter.polls.is_some(), |key| self.waiters.is_live(key));
+            // Its wish for a permit is withdrawn, or another worker of a pattern takes its place.
+            let has_changed = !queue.is_empty() && (queue.line.is_watched() || queue.limiter().is_some());
             store.queues.watch_idle(*name, store.rt.now);
-            if !store.nodes.is_alone() {
+            if has_changed || !store.nodes.is_alone() {
                 store.ready.push(*name);
             }
         }
@@ -387,7 +430,7 @@ impl Delivery {
         let Waiter { client, with, lease, next, .. } = self.unblock(store, slot);
         match next.map(|next| *next) {
             None => out.reply(client, Reply::NoJob),
-            Some(Next::Pattern(pattern)) => self.look_by_pattern(store, client, pattern, 1, out),
+            Some(Next::Pattern(pattern)) => self.look_by_pattern(store, client, pattern, out),
             Some(Next::Fetch { queues, count, wait }) => {
                 let known: Vec<QueueId> = queues.iter().filter_map(|name| store.queues.find(name)).collect();
                 let mark = out.rows_mark();
@@ -418,12 +461,19 @@ impl Delivery {
     }
 
     pub(crate) fn serve_line(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
-        while let Some(queue) = store.queues.queue(name).filter(|queue| !queue.line.is_empty()) {
-            if queue.has_groups() {
-                self.call_votes(store, name, 0, out);
+        while let Some(queue) = store.queues.queue(name).filter(|queue| queue.line.has_listeners()) {
+            let is_watched = queue.line.is_watched();
+            if !queue.has_next() || queue.has_groups() {
+                self.clear_the_way(store, name, out);
             }
-            let Some(queue) = store.queues.queue_mut(name).filter(|queue| queue.has_next()) else { return };
-            let Some(key) = queue.line.pop_place() else { return };
+            let queue =
+                store.queues.queue_mut(name).filter(|queue| !queue.line.is_empty() && queue.has_next());
+            let Some(key) = queue.and_then(|queue| queue.line.pop_place()) else {
+                if is_watched && self.call_pattern_worker(store, name, out) {
+                    continue;
+                }
+                return;
+            };
             if !self.waiters.is_live(key) {
                 continue;
             }
@@ -432,6 +482,16 @@ impl Delivery {
             self.hand_out(store, name, 1, waiter.lease, out);
             let rows = out.rows_since(mark);
             out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
+        }
+    }
+
+    /// Removes purged jobs from the front of a queue, and calls the votes that its waiting clients need.
+    fn clear_the_way(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        if store.queues.queue(name).is_some_and(Queue::is_purging) {
+            store.skip_purged(name);
+        }
+        if store.queues.queue(name).is_some_and(|queue| queue.has_groups() && !queue.line.is_empty()) {
+            self.call_votes(store, name, 0, out);
         }
     }
 }
@@ -446,8 +506,11 @@ fn first_awaiting_permit(store: &Store, queues: &[QueueId]) -> Option<QueueId> {
     (queue.lacks_permit() && answers && is_remote()).then_some(name)
 }
 
+/// What a place in a line counts against the memory limit.
+const LINE_BYTES: usize = size_of::<QueueId>() + size_of::<WaiterKey>();
+
 fn waiter_bytes(queues: &[QueueId]) -> usize {
     const FIXED: usize =
         size_of::<Slot>() + size_of::<(UnixMillis, u32)>() + size_of::<(ClientId, u32)>() + 32;
-    FIXED + queues.len() * (size_of::<QueueId>() + size_of::<WaiterKey>())
+    FIXED + queues.len() * LINE_BYTES
 }

@@ -3,6 +3,7 @@
 use super::Delivery;
 use super::getjob::Waiters;
 use super::groups::Grouping;
+use super::patterns::Patterns;
 use super::routing::matching::Transfers;
 use crate::engine::api::effect::Effects;
 use crate::engine::runtime::event::Lifecycle;
@@ -19,6 +20,7 @@ impl Delivery {
             Lifecycle::Flushed => {
                 self.waiters = Waiters::default();
                 self.grouping = Grouping::default();
+                self.patterns = Patterns::default();
                 self.asking.clear();
                 self.routing.forget_queues();
             }
@@ -30,15 +32,21 @@ impl Delivery {
             | Lifecycle::PolicyChanged
             | Lifecycle::Restored => {}
         }
-        if self.routing.has_work() {
+        if event.may_follow_lost_messages() && !store.nodes.is_alone() {
+            self.limits_review = Some(0);
+            self.grouping.expect_lost_messages(store);
+        }
+        if self.routing.has_work() || self.limits_review.is_some() {
             store.rt.work_by(store.rt.now);
         }
     }
 
     /// When delivery has background work next.
     pub(crate) fn next_delivery_work(&self, store: &Store) -> Option<UnixMillis> {
-        let routing = self.routing.has_work().then_some(store.rt.now + Millis(1));
-        [routing, self.asking.first().map(|(at, _)| *at), self.grouping.next_deadline()]
+        let reviews =
+            (self.routing.has_work() || self.limits_review.is_some()).then_some(store.rt.now + Millis(1));
+        let asking = self.asking.first().map(|(at, _)| *at);
+        [reviews, asking, self.grouping.next_deadline(), self.patterns.next_deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -48,7 +56,10 @@ impl Delivery {
         self.move_coordinators(store, out);
         self.greet_returned(store, out);
         self.ask_again(store, out);
+        self.review_limits(store, out);
         self.look_at_due_votes(store, out);
+        self.recheck_refusals(store, out);
+        self.patterns.attend_to_due(store, out);
     }
 
     /// Whether this node has said something to itself, as the coordinator of a queue, that it has not taken in yet.
@@ -70,7 +81,7 @@ impl Delivery {
             if queue.line.len() != waiting {
                 return Err(format!("queue {slot} counts {} waiters, {waiting} wait", queue.line.len()));
             }
-            if queue.has_next() && waiting > 0 {
+            if queue.has_next() && waiting > 0 && !queue.is_purging() {
                 return Err(format!("queue {slot} has jobs and waiting clients at rest"));
             }
         }

@@ -31,6 +31,9 @@ const SETTLING: Millis = Millis(2000);
 /// From this distance between two permits on, a restart would let noticeably more jobs through.
 const SLOW_RATE_NANOS: u64 = 1_000_000_000;
 
+/// How many slots of the queue table one step of a review looks at.
+const REVIEWED_SLOTS: usize = 256;
+
 impl Delivery {
     /// Something has changed at a queue, or its time has come: sees to it that workers get what the limits allow.
     #[inline]
@@ -60,16 +63,35 @@ impl Delivery {
         let Some(queue) = store.queues.queue_mut(name) else { return };
         let usable = (queue.may_go() as u32).min(queue.line.len() + others);
         let Some(limiter) = queue.limiter_mut() else { return };
-        if let Some(ask) = limiter.next_ask(home, usable, in_flight, now) {
+        let ask = limiter.next_ask(home, usable, in_flight, now);
+        let again = now + limiter.repeat_after();
+        if let Some(ask) = ask {
             if home == me {
                 return self.permits_asked(store, me, name, ask, out);
             }
             let Ask { round, received, used, wanted } = ask;
             self.say_about(store, home, name, Matching::AskPermits { round, received, used, wanted }, out);
         }
-        if usable > 0 {
-            self.look_at_limits_by(store, name, now + ASK_AGAIN);
+        // Nothing that a node asks of itself can be lost.
+        if usable > 0 && home != me {
+            self.look_at_limits_by(store, name, again);
         }
+    }
+
+    /// After links or members have changed, the next limited queues repeat their requests and grants without backoff.
+    pub(super) fn review_limits(&mut self, store: &mut Store, out: &mut Effects) {
+        let Some(from) = self.limits_review else { return };
+        let end = (from + REVIEWED_SLOTS).min(store.queues.slots());
+        for slot in from..end {
+            let Some((name, _)) = store.queues.slot(slot) else { continue };
+            let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { continue };
+            limiter.reset_backoff();
+            for given in limiter.allocator.under_way() {
+                self.tell_permits(store, name, given, out);
+            }
+            store.ready.push(name);
+        }
+        self.limits_review = (end < store.queues.slots()).then_some(end);
     }
 
     /// A node wants permits, or has jobs no more for which it had some.
@@ -118,6 +140,7 @@ impl Delivery {
             *node == me || store.nodes.find_member(node).is_some_and(|node| here.contains(node))
         };
         let (budget, record) = (budget_of(store, name), pace_record_id(store, name));
+        let is_whole = budget == Ok(Limits::of(&store.policy(name)).share(1, 1));
         let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { return };
         limiter.allocator.keep_only(is_here);
         if let Some(pace) = record.and_then(|id| store.outcomes.get(&id)) {
@@ -127,6 +150,9 @@ impl Delivery {
             Ok(budget) => (limiter.allocator.give(budget, now), limiter.allocator.next_at(budget)),
             Err(later) => (Vec::new(), Some(later)),
         };
+        // A share of the limits grows with time and gossip, which no event reports.
+        let recheck = (!is_whole && limiter.allocator.has_demand()).then_some(now + ASK_AGAIN);
+        let next = next.into_iter().chain(recheck).min();
         let busy_until = limiter.busy_until();
         if let Some(id) = record.filter(|_| !given.is_empty()) {
             record_pace(store, id, busy_until, out);

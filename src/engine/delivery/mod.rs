@@ -20,12 +20,13 @@ use routing::matching::Routing;
 #[derive(Default)]
 pub(crate) struct Delivery {
     waiters: Waiters,
-    /// Queues of other nodes that clients want by a pattern.
     patterns: Patterns,
     routing: Routing,
     /// Queues, by the time at which their traffic between nodes is looked at again.
     asking: BTreeSet<(UnixMillis, QueueId)>,
     grouping: Grouping,
+    /// The slot at which the limited queues are reviewed next, after links or members have changed.
+    limits_review: Option<usize>,
     /// Queues of the GETJOB at hand; kept for its capacity.
     visited: Vec<QueueId>,
 }

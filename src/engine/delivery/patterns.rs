@@ -1,8 +1,8 @@
 //! GETJOB … FROM PATTERN news.*: jobs of all queues whose names begin alike, the queue with the oldest job first.
 //!
-//! A client that finds nothing waits in the lines of all such queues, as if it had named them. Now and then this node looks anew which
-//! queues there are, and asks the other nodes for the names of theirs. The rest is what happens for every client that waits:
-//! jobs of these queues come from wherever they are.
+//! The queue table indexes the matching queues (`store/queue_table/prefixes.rs`). A worker that finds nothing waits under its
+//! prefix, and joins the line of a queue when that queue has a job for it, here or on another node. From there on it is served
+//! like a worker that had named the queue. While workers wait, this node asks the others once a second which queues have jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,36 +15,169 @@ use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
-use crate::engine::store::derived::{derived_suffix, is_derived};
-use crate::engine::store::queue::Queue;
-use crate::types::{Ctime, Millis, NodeIndex, UnixMillis};
+use crate::engine::store::queue::line::WaiterKey;
+use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 
-/// How often it is looked for new queues on behalf of a client that waits.
-const LOOK_EVERY: Millis = Millis(250);
-/// How often the other nodes are asked for theirs, and for how long they are remembered.
+/// How long NOHANG waits in a cluster: enough to hear of the queues of other nodes, and to fetch a job from one.
+const MOMENT: Millis = Millis(500);
+/// When a worker that cannot join all the lines that matter looks again.
+pub(super) const LOOK_AGAIN: Millis = Millis(250);
+/// How often the other nodes are asked for their queues, and for how long these are remembered.
 const ASK_EVERY: Millis = Millis(1000);
-/// Most queues in whose lines a client stands.
+/// How long the index of a prefix outlasts its last use.
+const INDEX_LIFETIME: Millis = Millis(60_000);
+/// The work on indexes in one step, in slots of the queue table.
+const INDEX_SLOTS: usize = 32_768;
+/// How many prefixes one round of background work attends to.
+const PREFIXES_PER_ROUND: usize = 16;
+/// Most queues of one kind whose lines a worker joins: matching queues, queues with held jobs, queues of other nodes.
 const MOST_QUEUES: usize = 1000;
+pub(super) const MOST_LINES: usize = 3 * MOST_QUEUES;
+/// On a lone node a line only shows the worker in QSTAT, which is worth its cost for this many queues.
+const FEW_QUEUES: usize = 32;
+/// How many workers are put in line for jobs that need a permit or a vote.
+const WORKERS_PER_HELD_QUEUE: usize = 16;
+/// How many lines are joined for one message with names.
+const JOINS_PER_MESSAGE: usize = 2048;
 
-/// What a client wants that named its queues by a pattern, and has to wait.
+/// What a client wants that named its queues by a pattern.
 #[derive(Debug)]
 pub(crate) struct PatternWait {
     prefix: Box<[u8]>,
+    /// Its place among the workers that wait by patterns.
+    ticket: u64,
+    count: u64,
     deadline: UnixMillis,
-    pub(crate) with: With,
-    pub(crate) lease: Option<Millis>,
+    pub(super) with: With,
+    pub(super) lease: Option<Millis>,
 }
 
-/// What other nodes have told of their queues.
-#[derive(Debug)]
-struct Elsewhere {
-    asked_at: UnixMillis,
-    names: BTreeSet<Box<[u8]>>,
-}
-
-/// By the beginning of the names.
+/// A prefix in use.
 #[derive(Debug, Default)]
-pub(crate) struct Patterns(BTreeMap<Box<[u8]>, Elsewhere>);
+struct Pattern {
+    waiters: BTreeMap<u64, WaiterKey>,
+    is_indexed: bool,
+    /// The nodes that have asked for names while the index was incomplete.
+    askers: BTreeSet<NodeId>,
+    /// The queues with jobs that other nodes have named since they were asked.
+    names: BTreeSet<Box<[u8]>>,
+    asked_at: UnixMillis,
+    used_at: UnixMillis,
+    /// Its entry in [`Patterns::due`].
+    due: Option<UnixMillis>,
+}
+
+/// All prefixes in use.
+#[derive(Debug, Default)]
+pub(crate) struct Patterns {
+    by_prefix: BTreeMap<Box<[u8]>, Pattern>,
+    due: BTreeSet<(UnixMillis, Box<[u8]>)>,
+    last_ticket: u64,
+}
+
+impl Patterns {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Notes the use of a prefix, and indexes `slots` more slots for it if it is new or `slots` is unlimited.
+    fn touch(&mut self, store: &mut Store, prefix: &[u8], slots: usize) -> &mut Pattern {
+        let is_new = !self.by_prefix.contains_key(prefix);
+        if is_new {
+            self.by_prefix.insert(prefix.into(), Pattern::default());
+        }
+        if is_new || slots == usize::MAX {
+            let is_indexed = store.queues.index_prefix(prefix, &store.jobs, slots);
+            self.get(prefix).is_indexed = is_indexed;
+            self.attend_by(store, prefix, store.rt.now + if is_indexed { INDEX_LIFETIME } else { Millis(0) });
+        }
+        let pattern = self.get(prefix);
+        pattern.used_at = store.rt.now;
+        pattern
+    }
+
+    fn get(&mut self, prefix: &[u8]) -> &mut Pattern {
+        self.by_prefix.get_mut(prefix).expect("the prefix is in use")
+    }
+
+    fn attend_by(&mut self, store: &mut Store, prefix: &[u8], at: UnixMillis) {
+        let pattern = self.get(prefix);
+        if pattern.due.is_none_or(|due| at < due) {
+            if let Some(before) = pattern.due.replace(at) {
+                self.due.remove(&(before, prefix.into()));
+            }
+            self.due.insert((at, prefix.into()));
+            store.rt.work_by(at);
+        }
+    }
+
+    /// A worker waits no longer.
+    #[cold]
+    pub(super) fn leave(&mut self, store: &mut Store, wait: &PatternWait) {
+        let Some(pattern) = self.by_prefix.get_mut(&wait.prefix) else { return };
+        pattern.waiters.remove(&wait.ticket);
+        pattern.used_at = store.rt.now;
+        if pattern.waiters.is_empty() {
+            store.queues.want_prefix(&wait.prefix, store.rt.now);
+        }
+    }
+
+    /// Continues indexes, asks other nodes on behalf of waiting workers, and forgets unused prefixes.
+    pub(super) fn attend_to_due(&mut self, store: &mut Store, out: &mut Effects) {
+        let now = store.rt.now;
+        for _ in 0..PREFIXES_PER_ROUND {
+            if self.next_deadline().is_none_or(|at| at > now) {
+                return;
+            }
+            let Some((_, prefix)) = self.due.pop_first() else { return };
+            let pattern = self.get(&prefix);
+            pattern.due = None;
+            if !pattern.is_indexed {
+                pattern.is_indexed = store.queues.index_prefix(&prefix, &store.jobs, INDEX_SLOTS);
+                return self.attend_by(store, &prefix, now);
+            }
+            for node in std::mem::take(&mut pattern.askers) {
+                store
+                    .nodes
+                    .find_member(&node)
+                    .into_iter()
+                    .for_each(|node| send_names(store, node, &prefix, out));
+            }
+            let expiry = pattern.used_at + INDEX_LIFETIME;
+            if !pattern.waiters.is_empty() {
+                pattern.ask_other_nodes(store, &prefix, out);
+                let next = pattern.asked_at + ASK_EVERY;
+                self.attend_by(store, &prefix, next);
+            } else if expiry > now {
+                self.attend_by(store, &prefix, expiry);
+            } else {
+                self.by_prefix.remove(&prefix);
+                store.queues.forget_prefix(&prefix);
+            }
+        }
+    }
+
+    /// ASKNAMES: a client of another node wants jobs of such queues.
+    fn ask_names(&mut self, store: &mut Store, sender: NodeIndex, prefix: &[u8], out: &mut Effects) {
+        let pattern = self.touch(store, prefix, INDEX_SLOTS);
+        if pattern.is_indexed {
+            send_names(store, sender, prefix, out);
+        } else {
+            pattern.askers.insert(store.nodes.id(sender));
+        }
+    }
+}
+
+impl Pattern {
+    fn ask_other_nodes(&mut self, store: &mut Store, prefix: &[u8], out: &mut Effects) {
+        if self.asked_at + ASK_EVERY <= store.rt.now {
+            self.asked_at = store.rt.now;
+            self.names.clear();
+            let able = store.nodes.those_with(Features::KEYS);
+            store.nodes.send_all(able, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
+        }
+    }
+}
 
 impl Delivery {
     /// GETJOB … FROM PATTERN.
@@ -58,117 +191,178 @@ impl Delivery {
         let deadline = match request.wait {
             Wait::No => store.rt.now,
             Wait::Moment if !store.can_poll() => store.rt.now,
-            // Long enough to hear of the queues of other nodes, and to fetch a job from one.
-            Wait::Moment => store.rt.now + LOOK_EVERY + LOOK_EVERY,
+            Wait::Moment => store.rt.now + MOMENT,
             Wait::Forever => UnixMillis::NEVER,
             Wait::For(span) => store.rt.now + span,
         };
-        let prefix = request.pattern.strip_suffix(b"*").unwrap_or(request.pattern).into();
-        let (with, lease) = (request.with, request.lease);
-        self.look_by_pattern(
-            store,
-            client,
-            PatternWait { prefix, deadline, with, lease },
-            request.count,
-            out,
-        );
+        let prefix = request.pattern.strip_suffix(b"*").unwrap_or(request.pattern);
+        if request.wait == Wait::No {
+            // A transaction cannot wait for the index.
+            self.patterns.touch(store, prefix, usize::MAX);
+        }
+        self.patterns.last_ticket += 1;
+        let (ticket, count, with, lease) =
+            (self.patterns.last_ticket, request.count, request.with, request.lease);
+        let wait = PatternWait { prefix: prefix.into(), ticket, count, deadline, with, lease };
+        self.look_by_pattern(store, client, wait, out);
     }
 
-    /// Takes what there is, or waits until there is something, or until it is time to look anew.
+    /// Takes what there is, or waits.
     pub(super) fn look_by_pattern(
         &mut self,
         store: &mut Store,
         client: ClientId,
         wait: PatternWait,
-        count: u64,
         out: &mut Effects,
     ) {
-        let mut queues = queues_like(store, &wait.prefix);
+        let now = store.rt.now;
+        let pattern = self.patterns.touch(store, &wait.prefix, INDEX_SLOTS);
+        if pattern.waiters.is_empty() {
+            store.queues.want_prefix(&wait.prefix, now);
+        }
+        if !pattern.is_indexed {
+            self.wait_in_lines(store, client, Vec::new(), now + Millis(1), wait, out);
+            return;
+        }
         let mark = out.rows_mark();
-        self.take_in_turn(store, &queues, count, wait.lease, out);
+        let held = self.take_by_age(store, &wait, out);
         let rows = out.rows_since(mark);
         if !rows.is_empty() {
-            return out.reply(client, Reply::Jobs { rows, with: wait.with });
-        }
-        if wait.deadline <= store.rt.now {
-            return out.reply(client, Reply::NoJob);
-        }
-        if store.nodes.is_leaving() {
-            return out.reply(client, Reply::Refused(Refusal::Leaving));
-        }
-        // The queues of other nodes have jobs, so the empty queues of this node make room for them.
-        let elsewhere = self.names_elsewhere(store, &wait.prefix, out);
-        queues.truncate(MOST_QUEUES - elsewhere.len());
-        for name in elsewhere {
-            let id = store.queues.intern(&name);
-            store.queues.open(id, store.rt.now);
-            queues.push(id);
-        }
-        let until = wait.deadline.min(store.rt.now + LOOK_EVERY);
-        self.wait_in_lines(store, client, queues, until, wait, out);
-    }
-
-    /// The queues of other nodes, as far as they have told. Asks them again if it is time to.
-    fn names_elsewhere(&mut self, store: &mut Store, prefix: &[u8], out: &mut Effects) -> Vec<Box<[u8]>> {
-        if store.nodes.is_alone() {
-            return Vec::new();
-        }
-        let now = store.rt.now;
-        self.patterns.0.retain(|known, elsewhere| **known == *prefix || elsewhere.asked_at + ASK_EVERY > now);
-        let elsewhere = self
-            .patterns
-            .0
-            .entry(prefix.into())
-            .or_insert_with(|| Elsewhere { asked_at: UnixMillis(0), names: BTreeSet::new() });
-        let names = elsewhere.names.iter().cloned().collect();
-        if elsewhere.asked_at + ASK_EVERY <= now {
-            *elsewhere = Elsewhere { asked_at: now, names: BTreeSet::new() };
-            let able = store.nodes.those_with(Features::KEYS);
-            store.nodes.send_all(able, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
-        }
-        names
-    }
-
-    /// NAMES: the answer.
-    pub(crate) fn names_message(&mut self, prefix: &[u8], names: Vec<Box<[u8]>>) {
-        if let Some(elsewhere) = self.patterns.0.get_mut(prefix) {
-            let room = MOST_QUEUES.saturating_sub(elsewhere.names.len());
-            elsewhere.names.extend(names.into_iter().filter(|name| name.starts_with(prefix)).take(room));
+            out.reply(client, Reply::Jobs { rows, with: wait.with });
+        } else if wait.deadline <= now {
+            out.reply(client, Reply::NoJob);
+        } else if store.nodes.is_leaving() {
+            out.reply(client, Reply::Refused(Refusal::Leaving));
+        } else {
+            self.wait_by_pattern(store, client, PatternWait { count: 1, ..wait }, held, out);
         }
     }
-}
 
-/// The queues of this node whose names begin so, the one with the oldest job first, those without jobs last.
-fn queues_like(store: &Store, prefix: &[u8]) -> Vec<QueueId> {
-    let mut found: Vec<(Ctime, QueueId)> = Vec::new();
-    for slot in 0..store.queues.slots() {
-        if let Some((id, queue)) = store.queues.slot(slot)
-            && store.queues.name(id).starts_with(prefix)
-            && !is_hidden_from(store, prefix, id, queue)
+    /// Takes one job from each matching queue in turn. Returns the queues whose jobs wait for a permit or a vote.
+    fn take_by_age(&mut self, store: &mut Store, wait: &PatternWait, out: &mut Effects) -> Vec<QueueId> {
+        let (mut served, mut held, mut position) = (Vec::new(), Vec::new(), None);
+        let mut wanted = wait.count;
+        while wanted > 0
+            && let Some((age, queue)) = store.queues.next_by_age(&wait.prefix, position, &store.jobs)
         {
-            let first = queue.oldest(&store.jobs).filter(|_| queue.may_go() > 0);
-            found.push((first.map_or(Ctime(u64::MAX), |job| store.jobs[job].ctime), id));
+            position = Some((age, queue));
+            if self.hand_out(store, queue, wanted, wait.lease, out) {
+                served.push(queue);
+                wanted -= 1;
+            } else {
+                held.push(queue);
+            }
+        }
+        self.take_in_turn(store, &served, wanted, wait.lease, out);
+        served.into_iter().for_each(|queue| store.queues.update_prefixes(queue, &store.jobs));
+        held
+    }
+
+    fn wait_by_pattern(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        wait: PatternWait,
+        mut queues: Vec<QueueId>,
+        out: &mut Effects,
+    ) {
+        let (now, prefix, ticket) = (store.rt.now, wait.prefix.clone(), wait.ticket);
+        let until =
+            if queues.len() > MOST_QUEUES { wait.deadline.min(now + LOOK_AGAIN) } else { wait.deadline };
+        queues.truncate(MOST_QUEUES);
+        // In a cluster a line makes the queue's coordinator send a new job at once.
+        let most = if store.nodes.is_alone() { FEW_QUEUES } else { MOST_QUEUES };
+        queues.extend(store.queues.few_with_prefix(&prefix, most, &store.jobs));
+        let pattern = self.patterns.get(&prefix);
+        pattern.ask_other_nodes(store, &prefix, out);
+        queues.extend(pattern.names.iter().map(|name| open_queue(store, name)));
+        let ask_at = pattern.asked_at + ASK_EVERY;
+        let key = self.wait_in_lines(store, client, queues, until, wait, out);
+        self.patterns.get(&prefix).waiters.insert(ticket, key);
+        self.patterns.attend_by(store, &prefix, ask_at);
+        store.queues.want_prefix(&prefix, UnixMillis::NEVER);
+    }
+
+    /// A watched queue has changed and served its line. True if a worker that waits by a pattern has joined the line.
+    #[cold]
+    pub(super) fn call_pattern_worker(
+        &mut self,
+        store: &mut Store,
+        name: QueueId,
+        out: &mut Effects,
+    ) -> bool {
+        store.queues.update_prefixes(name, &store.jobs);
+        let is_wanted = store
+            .queues
+            .queue(name)
+            .is_some_and(|queue| (queue.line.len() as usize) < queue.may_go().min(WORKERS_PER_HELD_QUEUE));
+        if !is_wanted {
+            return false;
+        }
+        let first_of = |prefix: &[u8]| {
+            let mut waiters = self.patterns.by_prefix.get(prefix)?.waiters.iter();
+            waiters.find(|(_, key)| !self.waiters.is_in_line(**key, name))
+        };
+        let first =
+            store.queues.prefixes_with_job(name).filter_map(first_of).min_by_key(|(ticket, _)| **ticket);
+        first.map(|(_, key)| *key).is_some_and(|key| self.join_line(store, key, name, out))
+    }
+
+    /// ASKNAMES.
+    pub(crate) fn ask_names(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        prefix: &[u8],
+        out: &mut Effects,
+    ) {
+        self.patterns.ask_names(store, sender, prefix, out);
+    }
+
+    /// NAMES: another node has jobs in these queues. The waiting workers are spread over their lines.
+    pub(crate) fn names_message(
+        &mut self,
+        store: &mut Store,
+        prefix: &[u8],
+        mut names: Vec<Box<[u8]>>,
+        out: &mut Effects,
+    ) {
+        let Some(pattern) = self.patterns.by_prefix.get_mut(prefix) else { return };
+        names.retain(|name| name.starts_with(prefix));
+        names.truncate(MOST_QUEUES);
+        let room = MOST_QUEUES.saturating_sub(pattern.names.len());
+        pattern.names.extend(names.iter().take(room).cloned());
+        let workers: Vec<WaiterKey> = pattern.waiters.values().take(JOINS_PER_MESSAGE).copied().collect();
+        let per_queue = (JOINS_PER_MESSAGE / names.len().max(1)).min(workers.len());
+        let mut workers = workers.iter().cycle();
+        for name in names.iter().filter(|_| per_queue > 0) {
+            let queue = open_queue(store, name);
+            for key in workers.by_ref().take(per_queue) {
+                if !self.waiters.is_in_line(*key, queue) {
+                    self.join_line(store, *key, queue, out);
+                }
+            }
         }
     }
-    found.sort_unstable();
-    found.into_iter().map(|(_, id)| id).collect()
 }
 
-/// ASKNAMES: a client of another node wants jobs of such queues.
-pub(crate) fn ask_names(store: &mut Store, sender: NodeIndex, prefix: &[u8], out: &mut Effects) {
-    let queues = queues_like(store, prefix).into_iter();
-    let queues = queues.filter(|id| store.queues.queue(*id).is_some_and(|queue| queue.may_go() > 0));
-    let names: Vec<Box<[u8]>> = queues.take(MOST_QUEUES).map(|id| store.queues.name(id).into()).collect();
+fn open_queue(store: &mut Store, name: &[u8]) -> QueueId {
+    let id = store.queues.intern(name);
+    store.queues.open(id, store.rt.now);
+    id
+}
+
+/// Tells a node which matching queues have jobs, those with the oldest jobs first.
+fn send_names(store: &mut Store, to: NodeIndex, prefix: &[u8], out: &mut Effects) {
+    let (mut names, mut position) = (Vec::<Box<[u8]>>::new(), None);
+    while names.len() < MOST_QUEUES
+        && let Some((age, queue)) = store.queues.next_by_age(prefix, position, &store.jobs)
+    {
+        position = Some((age, queue));
+        names.push(store.queues.name(queue).into());
+    }
     if !names.is_empty() {
         let prefix = prefix.to_vec().into();
-        store.nodes.send(sender, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
+        store.nodes.send(to, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
     }
-}
-
-/// A queue of dead letters or status checks matches only a pattern that reaches into its suffix. A client may have named an
-/// ordinary queue like one, which shows by its jobs.
-fn is_hidden_from(store: &Store, prefix: &[u8], id: QueueId, queue: &Queue) -> bool {
-    let name = store.queues.name(id);
-    derived_suffix(name).is_some_and(|suffix| prefix.len() + suffix.len() <= name.len() + 1)
-        && queue.oldest(&store.jobs).is_none_or(|job| is_derived(store.jobs.extras(&store.jobs[job])))
 }

@@ -79,7 +79,8 @@ pub(super) fn dead_letter_expired(
     let is_wanted = (store.policy(job.queue).dead_expired || is_cut_short)
         && can_die(store, job)
         && !is_replaced(Derivation::DeadLetter)
-        && !is_replaced(Derivation::Move);
+        && !is_replaced(Derivation::Move)
+        && !store.is_purged(job);
     if is_wanted {
         let letter = admit_letter(store, replicator, index, Death::Expired);
         replicator.create(store, letter, Then::Nothing, out);

@@ -31,6 +31,7 @@ impl FeatureSet {
             Lifecycle::Flushed => {
                 self.moves = Moves::default();
                 self.replays.clear();
+                self.end_waits.forget_subscriptions(store);
                 self.joining.jobs_were_flushed();
                 self.schedules.load_schedules(store);
             }
@@ -80,10 +81,10 @@ impl FeatureSet {
         self.moves.continue_moves(store, replicator, out);
         self.shipments.go_on_shipping(store, out);
         self.replays.continue_replays(store, replicator, searches, &mut self.readings, out);
-        for page in self.readings.time_out_readings(store, out) {
+        for page in self.readings.continue_readings(store, out) {
             self.replays.replay_page(store, replicator, searches, page, out);
         }
-        self.questions.answer_without_the_silent(store, out);
+        self.questions.continue_questions(store, out);
         self.forwards.time_out_forwards(store, out);
         for (client, request) in self.joining.continue_joining(store, out) {
             request.run(|request| self.add(store, replicator, searches, client, request, out));

@@ -1,9 +1,11 @@
 //! WAITJOB: clients that wait for the end of jobs.
 //!
-//! A node that holds the job, or its outcome, answers at once when the job ends. Other nodes poll all members, soon and then
-//! every second, so their clients hear of it a second later at the worst. A job that no node knows is reported as unknown.
+//! A node that holds the job, or its outcome, answers at once when the job ends. Other nodes ask all members, and a holder that
+//! was asked tells them of the end. They repeat the question, soon and then every second, because messages and holders can be
+//! lost; a wait for thousands of jobs repeats it less often. A job that no node knows is reported as unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
@@ -12,29 +14,49 @@ use crate::engine::api::request::WaitJob;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
-use crate::types::{ExpBackoff, Extras, JobId, Millis, UnixMillis};
+use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The delay between two polls for jobs that this node does not hold.
 const POLLS: ExpBackoff = ExpBackoff::new(Millis(50), Millis(1000));
 /// After so many polls that nobody answered, nobody knows the job: 0.75 seconds.
 const MOST_UNANSWERED: u8 = 4;
-/// How many clients one round of background work polls for.
-const CLIENTS_PER_ROUND: usize = 1000;
+/// How many jobs one step polls for.
+const JOBS_PER_STEP: usize = 1024;
+/// The pause before a client's jobs that other nodes hold are asked about again: so long for each job, up to a limit.
+const PAUSE_PER_JOB: Millis = Millis(1);
+const LONGEST_PAUSE: Millis = Millis(10_000);
+/// How long a holder remembers who has asked about a job.
+const SUBSCRIPTION: Millis = Millis(15_000);
 /// What a job that a client waits for counts against the memory limit.
 const JOB_BYTES: usize = 2 * (size_of::<(JobId, JobEnd)>() + size_of::<(JobId, ClientId)>());
+
+/// What the other nodes have said about an open job.
+#[derive(Clone, Copy, Debug, Default)]
+struct Answers {
+    unanswered: u8,
+    /// A holder has answered the last question.
+    is_held: bool,
+}
 
 /// A client that waits.
 #[derive(Debug)]
 struct Wait {
     /// The jobs in the order of the reply.
     ids: Vec<JobId>,
-    /// The jobs that have not ended, and how many polls for each went unanswered.
-    open: BTreeMap<JobId, u8>,
+    /// The jobs that have not ended.
+    open: BTreeMap<JobId, Answers>,
     ended: BTreeMap<JobId, Extras<'static>>,
     /// One end is enough.
     any: bool,
     poll_at: UnixMillis,
     polls: u8,
+    /// The last job that an unfinished poll has reached.
+    polled_to: Option<JobId>,
+    /// When the current poll began, and from when on a poll asks about the jobs that other nodes are known to hold.
+    polled_at: UnixMillis,
+    asks_holders_at: UnixMillis,
+    /// How many jobs the current poll has asked about.
+    asked: u64,
 }
 
 impl Wait {
@@ -56,11 +78,16 @@ impl Wait {
 pub(crate) struct EndWaits {
     by_client: BTreeMap<ClientId, Wait>,
     polls: BTreeSet<(UnixMillis, ClientId)>,
+    /// The jobs of this node that other nodes have asked about: who is told of the end, and until when.
+    subscriptions: BTreeMap<JobId, (NodeSet, UnixMillis)>,
+    expiries: BTreeSet<(UnixMillis, JobId)>,
 }
 
 impl EndWaits {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.polls.first().map(|(at, _)| *at)
+        let (poll, expiry) =
+            (self.polls.first().map(|(at, _)| *at), self.expiries.first().map(|(at, _)| *at));
+        poll.into_iter().chain(expiry).min()
     }
 }
 
@@ -81,43 +108,115 @@ impl EndWaits {
         for id in &ids {
             store.outcomes.watch(*id, client);
         }
-        let open = ids.iter().map(|id| (*id, 0)).collect();
-        let wait =
-            Wait { ids, open, ended: BTreeMap::new(), any: request.any, poll_at: store.rt.now, polls: 0 };
+        let (open, now) = (ids.iter().map(|id| (*id, Answers::default())).collect(), store.rt.now);
+        let wait = Wait {
+            ids,
+            open,
+            ended: BTreeMap::new(),
+            any: request.any,
+            poll_at: now,
+            polls: 0,
+            polled_to: None,
+            polled_at: now,
+            asks_holders_at: now,
+            asked: 0,
+        };
         self.by_client.insert(client, wait);
-        self.poll_for_ends(store, client, out);
+        // A lone node can answer at once if all jobs have ended, and needs no message for that.
+        let most = if store.nodes.is_alone() { usize::MAX } else { JOBS_PER_STEP };
+        self.poll_for_ends(store, client, most, out);
     }
 
-    /// Looks at the open jobs of a client, and asks the other nodes about those that are not known here.
-    fn poll_for_ends(&mut self, store: &mut Store, client: ClientId, out: &mut Effects) {
-        let Some(mut wait) = self.by_client.remove(&client) else { return };
+    /// Looks at the next open jobs of a client, and asks the other nodes about those that are not known here. Returns how many.
+    fn poll_for_ends(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        most: usize,
+        out: &mut Effects,
+    ) -> usize {
+        let Some(wait) = self.by_client.get_mut(&client) else { return 0 };
         self.polls.remove(&(wait.poll_at, client));
-        wait.open.retain(|id, unanswered| match end_of(store, *id) {
-            JobEnd::Open => true,
-            JobEnd::Ended(outcome) => {
-                wait.ended.insert(*id, outcome);
-                false
+        if wait.polled_to.is_none() {
+            (wait.polled_at, wait.asked) = (store.rt.now, 0);
+        }
+        let asks_holders = wait.polled_at >= wait.asks_holders_at;
+        let rest = (wait.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let (mut polled, mut closed) = (0, Vec::new());
+        for (id, answers) in wait.open.range_mut(rest).take(most) {
+            (polled, wait.polled_to) = (polled + 1, Some(*id));
+            match end_of(store, *id) {
+                JobEnd::Open => {}
+                JobEnd::Ended(outcome) => {
+                    wait.ended.insert(*id, outcome);
+                    closed.push(*id);
+                }
+                JobEnd::Unknown if store.nodes.is_alone() || answers.unanswered >= MOST_UNANSWERED => {
+                    closed.push(*id)
+                }
+                JobEnd::Unknown if answers.is_held && !asks_holders => {}
+                JobEnd::Unknown => {
+                    *answers = Answers { unanswered: answers.unanswered + 1, is_held: false };
+                    wait.asked += 1;
+                    outcome::ask_for_end(store, *id, out);
+                }
             }
-            JobEnd::Unknown if store.nodes.is_alone() || *unanswered >= MOST_UNANSWERED => false,
-            JobEnd::Unknown => {
-                *unanswered += 1;
-                outcome::ask_for_end(store, *id, out);
-                true
+        }
+        closed.iter().for_each(|id| _ = wait.open.remove(id));
+        if polled < most {
+            (wait.poll_at, wait.polled_to) = (store.rt.now + POLLS.delay(wait.polls), None);
+            wait.polls = wait.polls.saturating_add(1);
+            if asks_holders {
+                wait.asks_holders_at = store.rt.now + Millis(PAUSE_PER_JOB.0 * wait.asked).min(LONGEST_PAUSE);
             }
-        });
-        let is_over = wait.is_over();
-        (wait.poll_at, wait.polls) = (store.rt.now + POLLS.delay(wait.polls), wait.polls.saturating_add(1));
+        } else {
+            // The pause lets the answers in.
+            wait.poll_at = store.rt.now + Millis(1);
+        }
         store.rt.work_by(wait.poll_at);
         self.polls.insert((wait.poll_at, client));
-        self.by_client.insert(client, wait);
-        if is_over {
+        if wait.is_over() {
             self.answer_wait(store, client, out);
         }
+        polled
+    }
+
+    /// ASKEND: another node has clients that wait for the end of a job.
+    pub(crate) fn ask_end(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
+        outcome::ask_end(store, sender, id, out);
+        if matches!(end_of(store, id), JobEnd::Open) {
+            let (nodes, until) = (self.unsubscribe(store, id), store.rt.now + SUBSCRIPTION);
+            self.subscriptions.insert(id, (nodes.union(NodeSet::only(sender)), until));
+            self.expiries.insert((until, id));
+            store.outcomes.watch(id, ClientId::NOBODY);
+            store.memory.waiters += JOB_BYTES;
+            store.rt.work_by(until);
+        }
+    }
+
+    /// Returns the nodes that had asked about the job.
+    fn unsubscribe(&mut self, store: &mut Store, id: JobId) -> NodeSet {
+        let Some((nodes, until)) = self.subscriptions.remove(&id) else { return NodeSet::EMPTY };
+        self.expiries.remove(&(until, id));
+        store.outcomes.unwatch(id, ClientId::NOBODY);
+        store.memory.waiters -= JOB_BYTES;
+        nodes
+    }
+
+    /// Forgets who has asked about jobs.
+    pub(super) fn forget_subscriptions(&mut self, store: &mut Store) {
+        for (id, _) in std::mem::take(&mut self.subscriptions) {
+            store.outcomes.unwatch(id, ClientId::NOBODY);
+        }
+        self.expiries.clear();
     }
 
     /// A job that clients wait for has its outcome.
     pub(crate) fn job_has_ended(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
         let JobEnd::Ended(outcome) = end_of(store, id) else { return };
+        for node in self.unsubscribe(store, id).intersection(store.nodes.members()).iter() {
+            outcome::ask_end(store, node, id, out);
+        }
         for client in store.outcomes.watchers_of(id).collect::<Vec<_>>() {
             let Some(wait) = self.by_client.get_mut(&client) else { continue };
             wait.open.remove(&id);
@@ -131,9 +230,8 @@ impl EndWaits {
     /// Another node holds the job, which has not ended.
     pub(crate) fn job_is_open(&mut self, store: &mut Store, id: JobId) {
         for client in store.outcomes.watchers_of(id) {
-            if let Some(unanswered) = self.by_client.get_mut(&client).and_then(|wait| wait.open.get_mut(&id))
-            {
-                *unanswered = 0;
+            if let Some(answers) = self.by_client.get_mut(&client).and_then(|wait| wait.open.get_mut(&id)) {
+                *answers = Answers { unanswered: 0, is_held: true };
             }
         }
     }
@@ -164,13 +262,17 @@ impl EndWaits {
         Some(wait)
     }
 
-    /// Polls for the clients whose time has come.
+    /// Polls for the clients whose time has come, and drops old subscriptions.
     pub(super) fn poll_for_due_ends(&mut self, store: &mut Store, out: &mut Effects) {
-        for _ in 0..CLIENTS_PER_ROUND {
-            let Some(&(_, client)) = self.polls.first().filter(|(at, _)| *at <= store.rt.now) else {
-                return;
-            };
-            self.poll_for_ends(store, client, out);
+        for _ in 0..JOBS_PER_STEP {
+            let Some(&(_, id)) = self.expiries.first().filter(|(at, _)| *at <= store.rt.now) else { break };
+            self.unsubscribe(store, id);
+        }
+        let mut polled = 0;
+        while polled < JOBS_PER_STEP
+            && let Some(&(_, client)) = self.polls.first().filter(|(at, _)| *at <= store.rt.now)
+        {
+            polled += self.poll_for_ends(store, client, JOBS_PER_STEP, out).max(1);
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::OnceAdded;
+use crate::engine::features::bulk::purge;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{overflow, prepared};
 use crate::engine::replication::release;
@@ -120,6 +121,9 @@ impl Engine {
             Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.store, job),
             Event::Purged(name) => {
                 self.features.purges.queues_were_purged(&mut self.store, &mut self.replicator, &name, out)
+            }
+            Event::PurgedJobSkipped(job) => {
+                purge::end_skipped(&mut self.store, &mut self.replicator, job, out)
             }
             Event::ScheduleChanged(name) => self.features.schedules.schedule_changed(&mut self.store, &name),
         }

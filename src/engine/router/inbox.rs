@@ -8,11 +8,10 @@ use crate::engine::api::reply::Reply;
 use crate::engine::api::request::Order;
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::cluster::Heartbeat;
-use crate::engine::delivery::patterns;
 use crate::engine::delivery::routing::transfer;
 use crate::engine::features::history::read;
 use crate::engine::features::qconf::gossip;
-use crate::engine::features::query::{dashboard, global};
+use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{fencing, joining, prepared};
 use crate::engine::replication::copy::Confirm;
@@ -47,7 +46,7 @@ impl Engine {
             Message::Trace { job, left, extras } => {
                 outcome::outcome_message(&mut self.store, job, left, &extras)
             }
-            Message::AskEnd { job } => outcome::ask_end(&mut self.store, sender, job, out),
+            Message::AskEnd { job } => self.features.end_waits.ask_end(&mut self.store, sender, job, out),
             Message::AskKey { key, question, job, adds } => {
                 self.searches.ask_key(&mut self.store, sender, key, question, (job, adds), out);
             }
@@ -234,8 +233,10 @@ impl Engine {
     /// Messages by which jobs reach their workers.
     fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         match message {
-            Message::AskNames { prefix } => patterns::ask_names(&mut self.store, sender, &prefix, out),
-            Message::Names { prefix, names } => self.delivery.names_message(&prefix, names),
+            Message::AskNames { prefix } => self.delivery.ask_names(&mut self.store, sender, &prefix, out),
+            Message::Names { prefix, names } => {
+                self.delivery.names_message(&mut self.store, &prefix, names, out)
+            }
             Message::NeedJobs { queue, count } => {
                 self.delivery.need_jobs(&mut self.store, sender, &queue, count, out)
             }
@@ -262,7 +263,14 @@ impl Engine {
     fn query_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         match message {
             Message::AskFigures { question, queue, after, count } => {
-                global::ask_figures(&mut self.store, sender, question, queue.as_deref(), (after, count), out);
+                self.features.questions.ask_figures(
+                    &mut self.store,
+                    sender,
+                    question,
+                    queue.as_deref(),
+                    (after, count),
+                    out,
+                );
             }
             Message::Figures { question, whole, queues } => {
                 self.features.questions.figures_message(

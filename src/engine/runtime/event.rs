@@ -40,6 +40,8 @@ pub(crate) enum Event {
     JobIsOpen(JobId),
     /// The queues that this name stands for were purged.
     Purged(Box<[u8]>),
+    /// A purged job was taken out of its queue, and must end.
+    PurgedJobSkipped(JobId),
     /// Another node has changed this schedule.
     ScheduleChanged(Box<[u8]>),
 }
@@ -69,4 +71,23 @@ pub(crate) enum Lifecycle {
     Restored,
     /// All jobs, queues and policies are gone.
     Flushed,
+}
+
+impl Lifecycle {
+    /// Whether a link or a member has changed, so that messages may have been lost or forgotten.
+    pub(crate) fn may_follow_lost_messages(&self) -> bool {
+        match self {
+            Lifecycle::NodeBack(_)
+            | Lifecycle::NodeAnswers(_)
+            | Lifecycle::NodeMeetsAgain(_)
+            | Lifecycle::NodeFailed(_)
+            | Lifecycle::NodeForgotten(_)
+            | Lifecycle::CoordinatorsChanged => true,
+            Lifecycle::CatchingUp(_)
+            | Lifecycle::Leaving(_)
+            | Lifecycle::PolicyChanged
+            | Lifecycle::Restored
+            | Lifecycle::Flushed => false,
+        }
+    }
 }

@@ -44,6 +44,7 @@ impl Store {
             jobs_of.entry(member.group.queue.0).or_default().0 += 1;
         }
         self.queues.audit(|name| jobs_of.get(&name.0).copied().unwrap_or_default())?;
+        self.queues.audit_prefixes(&self.jobs)?;
         for slot in 0..self.queues.slots() {
             let Some((name, queue)) = self.queues.slot(slot) else { continue };
             queue.audit(&self.jobs)?;

@@ -13,6 +13,7 @@ pub(crate) mod groups;
 pub(crate) mod lanes;
 pub(crate) mod limiter;
 pub(crate) mod line;
+mod purging;
 pub(crate) mod rules;
 pub(crate) mod traffic;
 
@@ -152,7 +153,11 @@ impl Queue {
         let rules = Rules::of(&policy);
         self.policy = policy;
         match &mut self.discipline {
-            Some(discipline) => discipline.set_rules(rules, jobs),
+            Some(discipline) => {
+                discipline.purging.iter_mut().for_each(|purging| purging.follow_policy(&self.policy));
+                discipline.set_rules(rules, jobs);
+                discipline.note_next(jobs);
+            }
             None if rules == Rules::default() => {}
             None => _ = self.begin_discipline(jobs),
         }
@@ -195,6 +200,7 @@ impl Queue {
         match self.len() {
             0 => "none",
             _ if self.policy.pause.output => "pause",
+            _ if self.purged_next().is_some() => "none",
             _ if self.may_go() == 0 => "groups",
             _ if self.holdups().over_limits > 0 => "limits",
             _ => "none",
@@ -337,12 +343,16 @@ impl Queue {
         self.all_lanes().filter_map(|lanes| lanes.first(jobs)).min_by_key(|job| jobs[*job].order())
     }
 
-    /// Of each priority the oldest jobs, up to the first of which `is_old` is not true.
-    pub(crate) fn oldest_while(&self, jobs: &JobTable, is_old: impl Fn(&Job) -> bool) -> Vec<JobIndex> {
-        let is_old = &is_old;
+    /// Of each priority the oldest jobs, up to the first of which `is_old` is not true; `most` in all.
+    pub(crate) fn oldest_while(
+        &self,
+        jobs: &JobTable,
+        most: usize,
+        is_old: impl Fn(&Job) -> bool,
+    ) -> Vec<JobIndex> {
         let oldest =
-            |lanes: &Lanes| lanes.iter(jobs).take_while(|job| is_old(&jobs[*job])).collect::<Vec<_>>();
-        self.all_lanes().flat_map(oldest).collect()
+            self.all_lanes().flat_map(|lanes| lanes.iter(jobs).take_while(|job| is_old(&jobs[*job])));
+        oldest.take(most).collect()
     }
 
     fn all_lanes(&self) -> impl Iterator<Item = &Lanes> {

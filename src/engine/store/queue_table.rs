@@ -6,6 +6,9 @@
 //! Invariants: every name is in the index exactly once; a name without queue and without jobs is gone; a queue
 //! that is empty, open and without waiting clients has an entry in `idle`.
 
+mod prefixes;
+pub(crate) mod scan_order;
+
 use std::collections::BTreeSet;
 use std::hash::BuildHasher as _;
 
@@ -17,6 +20,8 @@ use super::policy::map::{PolicyMap, QueuePolicy};
 use super::queue::Queue;
 use crate::engine::runtime::handles::QueueId;
 use crate::types::{Millis, UnixMillis};
+use prefixes::Prefixes;
+use scan_order::ScanOrder;
 
 /// How long a queue must have been idle before it is removed.
 pub(crate) const IDLE_TIME: Millis = Millis(300_000);
@@ -70,6 +75,10 @@ pub(crate) struct QueueTable {
     queues: usize,
     bytes: usize,
     idle: BTreeSet<(UnixMillis, QueueId)>,
+    prefixes: Prefixes,
+    scan_order: ScanOrder,
+    #[cfg(test)]
+    pub(crate) slots_visited: std::cell::Cell<usize>,
     /// What queues are told to do, those too that do not exist.
     pub(crate) policies: PolicyMap,
 }
@@ -91,6 +100,10 @@ impl QueueTable {
             queues: 0,
             bytes: 0,
             idle: BTreeSet::new(),
+            prefixes: Prefixes::default(),
+            scan_order: ScanOrder::default(),
+            #[cfg(test)]
+            slots_visited: Default::default(),
             policies: PolicyMap::default(),
         }
     }
@@ -102,7 +115,7 @@ impl QueueTable {
 
     /// Accounted bytes of all names and queues, without the entries for jobs.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.prefixes.bytes() + self.scan_order.bytes()
     }
 
     /// One more than the highest name ever in use: the end of a scan.
@@ -112,6 +125,8 @@ impl QueueTable {
 
     /// The queue in a slot, for scans.
     pub(crate) fn slot(&self, slot: usize) -> Option<(QueueId, &Queue)> {
+        #[cfg(test)]
+        self.slots_visited.update(|count| count + 1);
         let queue = self.entries.get(slot)?.as_ref()?.queue.as_deref()?;
         Some((QueueId(slot as u32), queue))
     }
@@ -174,6 +189,11 @@ impl QueueTable {
         }
     }
 
+    /// Whether jobs refer to the name. False if it is gone.
+    pub(crate) fn has_jobs(&self, id: QueueId) -> bool {
+        self.entries[id.0 as usize].as_ref().is_some_and(|entry| entry.jobs > 0)
+    }
+
     /// A worker has a job of this name from now on.
     pub(super) fn flight_begins(&mut self, id: QueueId) {
         self.entry_mut(id).in_flight += 1;
@@ -196,13 +216,21 @@ impl QueueTable {
     /// The name's queue, made if it does not exist.
     pub(crate) fn open(&mut self, id: QueueId, now: UnixMillis) -> &mut Queue {
         if self.entry_mut(id).queue.is_none() {
-            let policy = self.policies.told(entry(&self.entries, id).name.bytes());
-            self.entry_mut(id).queue = Some(Box::new(Queue::new(policy, now)));
-            self.queues += 1;
-            self.bytes += QUEUE_BYTES;
-            self.watch_idle(id, now);
+            self.create_queue(id, now);
         }
         self.entry_mut(id).queue.as_deref_mut().expect("the queue was made above if it was missing")
+    }
+
+    #[cold]
+    fn create_queue(&mut self, id: QueueId, now: UnixMillis) {
+        let name = entry(&self.entries, id).name.bytes();
+        let policy = self.policies.told(name);
+        self.scan_order.insert(id, name);
+        self.entry_mut(id).queue = Some(Box::new(Queue::new(policy, now)));
+        self.queues += 1;
+        self.bytes += QUEUE_BYTES;
+        self.add_to_prefixes(id);
+        self.watch_idle(id, now);
     }
 
     /// What the queue of this name is told to do, or would be if it existed.
@@ -271,6 +299,9 @@ impl QueueTable {
         let Some(queue) = self.entry_mut(id).queue.take() else { return };
         debug_assert!(queue.is_unused());
         self.idle.remove(&(queue.idle_check, id));
+        let name = entry(&self.entries, id).name.bytes();
+        self.prefixes.set(id, name, |_| None);
+        self.scan_order.remove(id, name);
         self.queues -= 1;
         self.bytes -= QUEUE_BYTES;
         if self.entry_mut(id).jobs == 0 {
@@ -295,6 +326,7 @@ impl QueueTable {
         self.free.clear();
         self.index.clear();
         self.idle.clear();
+        (self.prefixes, self.scan_order) = Default::default();
         self.queues = 0;
         self.bytes = 0;
     }

@@ -365,7 +365,7 @@ impl Searches {
 /// The job that has a key, as far as this node knows.
 pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
     let jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id)).map(|index| &store.jobs[index]);
-    let alive = jobs.filter(|job| job.phase != Phase::Ended).map(|job| {
+    let alive = jobs.filter(|job| job.phase != Phase::Ended && !store.is_purged(job)).map(|job| {
         let stage = if job.is_in_flight() { KeyStage::Working } else { KeyStage::Waits };
         (job.ctime, Known { id: job.id, stage, is_prepared: store.jobs.extras(job).get(PREPARED).is_some() })
     });

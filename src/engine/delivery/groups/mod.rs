@@ -24,11 +24,17 @@ use crate::types::{NodeIndex, NodeSet, UnixMillis};
 pub(crate) struct Grouping {
     votes: votes::Votes,
     refused: voter::Refused,
+    rechecks: voter::Rechecks,
 }
 
 impl Grouping {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.votes.next_deadline()
+        self.votes.next_deadline().into_iter().chain(self.rechecks.first().map(|(at, _)| *at)).min()
+    }
+
+    pub(super) fn expect_lost_messages(&mut self, store: &mut Store) {
+        self.votes.expect_lost_messages(store.rt.now);
+        self.next_deadline().into_iter().for_each(|at| store.rt.work_by(at));
     }
 }
 

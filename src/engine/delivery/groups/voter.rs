@@ -4,7 +4,7 @@
 //! remembers the last job that it has agreed to. So a node that missed an acknowledgement cannot deliver an old job behind a later
 //! one. That memory is an outcome (`outcomes.rs`), and survives a restart like other outcomes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::votes;
 use crate::bus::{Ballot, GroupWord, Motion, Verdict};
@@ -18,7 +18,7 @@ use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::groups::Stage;
 use crate::engine::store::sequence::{LastTurn, group_record_id};
 use crate::types::extras::{PLACE, TOKEN};
-use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet};
+use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A node that was told of jobs which come before its own.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +32,12 @@ pub(crate) struct Asker {
 
 /// The nodes that wait for the end of jobs that this node holds, each once for a group.
 pub(crate) type Refused = BTreeMap<GroupId, Vec<Asker>>;
+
+/// The groups in which a lease holds up an earlier job, by the time of the next look. The end of a lease does not change its group.
+pub(crate) type Rechecks = BTreeSet<(UnixMillis, GroupId)>;
+
+const RECHECK_EVERY: Millis = Millis(1000);
+const RECHECKS_PER_ROUND: usize = 1000;
 
 impl Delivery {
     /// This node's answer to a node, which may be this one.
@@ -75,8 +81,32 @@ impl Delivery {
             let askers = self.grouping.refused.entry(group).or_default();
             askers.retain(|asker| asker.node != node);
             askers.push(Asker { node, token: motion.token, position, ahead: ahead.len() });
+            self.watch_leases(store, group);
         }
         ahead
+    }
+
+    /// Plans a recheck of a group if a refused node waits for the end of a lease.
+    fn watch_leases(&mut self, store: &mut Store, group: GroupId) {
+        let mut askers = self.grouping.refused.get(&group).into_iter().flatten();
+        if askers.any(|asker| leased_from(store, asker.position).next().is_some()) {
+            // Whole periods, so that a group has one entry.
+            let at = UnixMillis((store.rt.now.0 / RECHECK_EVERY.0 + 1) * RECHECK_EVERY.0);
+            self.grouping.rechecks.insert((at, group));
+            store.rt.work_by(at);
+        }
+    }
+
+    pub(crate) fn recheck_refusals(&mut self, store: &mut Store, out: &mut Effects) {
+        for _ in 0..RECHECKS_PER_ROUND {
+            let Some(&(at, group)) = self.grouping.rechecks.first().filter(|(at, _)| *at <= store.rt.now)
+            else {
+                return;
+            };
+            self.grouping.rechecks.remove(&(at, group));
+            self.tell_the_refused(store, group, out);
+            self.watch_leases(store, group);
+        }
     }
 
     /// A group has changed: the nodes whose jobs have fewer jobs ahead than they were told shall ask again.
@@ -112,10 +142,11 @@ fn is_taken(store: &mut Store, asker: NodeIndex, id: JobId, out: &mut Effects) -
 
 /// The unfinished jobs before a position, and the later jobs that workers of this node have already.
 fn ahead_of(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {
-    let groups = store.jobs.groups();
-    groups
-        .before(position)
-        .chain(groups.begun_from(position).filter(|job| store.jobs[*job].is_leased(store.rt.now)))
+    store.jobs.groups().before(position).chain(leased_from(store, position))
+}
+
+fn leased_from(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {
+    store.jobs.groups().begun_from(position).filter(|job| store.jobs[*job].is_leased(store.rt.now))
 }
 
 /// Whether this node has let a later job of the same group go before this job.

@@ -35,6 +35,16 @@ const SHORT_MEMORY: Millis = Millis(60_000);
 /// Most votes that one call begins or looks at.
 const AT_ONCE: usize = 1000;
 
+/// Voters tell when a job that waits behind others may go, so its retry only repairs a lost message. While no loss is suspected,
+/// so many of these retries are made in each period, however many groups are blocked.
+const RETRIES_PER_PERIOD: usize = 100;
+const RETRY_PERIOD: Millis = Millis(400);
+
+/// For so many refusals in a row a queue keeps one more vote open, up to a limit: a worker gets past many blocked groups in few
+/// round trips.
+const REFUSALS_PER_EXTRA_VOTE: usize = 8;
+const MOST_EXTRA_VOTES: usize = 128;
+
 #[derive(Debug)]
 struct Vote {
     job: JobId,
@@ -46,6 +56,8 @@ struct Vote {
     ahead: BTreeSet<JobId>,
     /// Whether all members must answer, since a later job of the group has had its turn already.
     is_overtaken: bool,
+    /// Whether the job was refused because of jobs ahead, whose end the voters will report.
+    is_blocked: bool,
 }
 
 /// What a vote takes over from the vote before it.
@@ -62,16 +74,50 @@ struct Attempt {
 pub(crate) struct Votes {
     by_token: BTreeMap<u64, Vote>,
     due: BTreeSet<(UnixMillis, u64)>,
+    /// The due times of blocked votes.
+    retries: BTreeSet<(UnixMillis, u64)>,
+    /// When the current period of retries ends, and how many it has had.
+    period: (UnixMillis, usize),
+    /// Retries that are due until then are not limited.
+    suspect_until: UnixMillis,
+    /// How many votes each queue has had blocked since its last grant.
+    refusals_in_a_row: BTreeMap<QueueId, usize>,
 }
 
 impl Votes {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.due.first().map(|(at, _)| *at)
+        self.due.first().copied().into_iter().chain(self.next_retry()).min().map(|(at, _)| at)
+    }
+
+    /// Voters may have forgotten this node's blocked jobs, or told of their turn in vain.
+    pub(super) fn expect_lost_messages(&mut self, now: UnixMillis) {
+        self.suspect_until = now + LONGEST_PAUSE;
+    }
+
+    fn next_retry(&self) -> Option<(UnixMillis, u64)> {
+        let ((due, token), (period_end, retries)) = (*self.retries.first()?, self.period);
+        let must_wait = retries >= RETRIES_PER_PERIOD && due > self.suspect_until;
+        Some((if must_wait { due.max(period_end) } else { due }, token))
+    }
+
+    /// The token of a vote that is due. The caller removes the vote.
+    fn next_due(&mut self, now: UnixMillis) -> Option<u64> {
+        if let Some((_, token)) = self.due.first().filter(|(at, _)| *at <= now) {
+            return Some(*token);
+        }
+        let (_, token) = self.next_retry().filter(|(at, _)| *at <= now)?;
+        let (end, retries) = self.period;
+        self.period = if end <= now { (now + RETRY_PERIOD, 1) } else { (end, retries + 1) };
+        Some(token)
+    }
+
+    fn timers(&mut self, vote: &Vote) -> &mut BTreeSet<(UnixMillis, u64)> {
+        if vote.is_blocked { &mut self.retries } else { &mut self.due }
     }
 
     fn remove(&mut self, token: u64) -> Option<Vote> {
         let vote = self.by_token.remove(&token)?;
-        self.due.remove(&(vote.due, token));
+        self.timers(&vote).remove(&(vote.due, token));
         Some(vote)
     }
 }
@@ -85,7 +131,9 @@ impl Delivery {
         while let Some(job) = store.queues.queue(name).and_then(|queue| queue.lapsed_grant(store.rt.now)) {
             set_stage(store, job, Stage::Ready);
         }
-        let others = others.min(AT_ONCE as u64) as usize;
+        let refusals = self.grouping.votes.refusals_in_a_row.get(&name).copied().unwrap_or(0);
+        let others =
+            others.min(AT_ONCE as u64) as usize + (refusals / REFUSALS_PER_EXTRA_VOTE).min(MOST_EXTRA_VOTES);
         while let Some(job) = store.queues.queue(name).and_then(|queue| queue.next_to_vote_on(others)) {
             self.begin_vote(store, job, fresh_attempt(store, 0), out);
         }
@@ -125,6 +173,7 @@ impl Delivery {
             answered: NodeSet::EMPTY,
             ahead: BTreeSet::new(),
             is_overtaken: false,
+            is_blocked: false,
         };
         self.keep_vote(store, token, vote, store.rt.now + QUORUM_TIMEOUT);
         set_stage(store, index, Stage::Asked(token));
@@ -161,6 +210,10 @@ impl Delivery {
             _ if verdict == Verdict::Taken || vote.ahead.len() >= most => doubled(1000),
             _ => return self.decide(store, token, vote, head, out),
         };
+        vote.is_blocked = vote.ahead.len() >= most && matches!(verdict, Verdict::Open | Verdict::Overtaken);
+        if vote.is_blocked {
+            *self.grouping.votes.refusals_in_a_row.entry(head.member.group.queue).or_default() += 1;
+        }
         set_stage(store, head.member.job, Stage::Refused(token));
         self.keep_vote(store, token, vote, store.rt.now + pause);
     }
@@ -176,6 +229,7 @@ impl Delivery {
             let due = if vote.due > store.rt.now { vote.due } else { until };
             return self.keep_vote(store, token, vote, due);
         }
+        self.grouping.votes.refusals_in_a_row.remove(&head.member.group.queue);
         if order == GroupOrder::Soft {
             set_stage(store, job, Stage::Granted(token, UnixMillis::NEVER));
         } else if !is_whole && vote.is_overtaken {
@@ -192,10 +246,7 @@ impl Delivery {
 
     pub(crate) fn look_at_due_votes(&mut self, store: &mut Store, out: &mut Effects) {
         for _ in 0..AT_ONCE {
-            let Some(&(_, token)) = self.grouping.votes.due.first().filter(|(at, _)| *at <= store.rt.now)
-            else {
-                return;
-            };
+            let Some(token) = self.grouping.votes.next_due(store.rt.now) else { return };
             let Some((vote, head)) = self.take_vote(store, token) else { continue };
             match head.stage {
                 Stage::Asked(_) => self.decide(store, token, vote, head, out),
@@ -228,7 +279,7 @@ impl Delivery {
     }
 
     fn keep_vote(&mut self, store: &mut Store, token: u64, vote: Vote, due: UnixMillis) {
-        self.grouping.votes.due.insert((due, token));
+        self.grouping.votes.timers(&vote).insert((due, token));
         self.grouping.votes.by_token.insert(token, Vote { due, ..vote });
         store.rt.work_by(due);
     }

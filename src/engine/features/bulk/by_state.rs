@@ -183,6 +183,7 @@ fn run_piece(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
         job.ctime <= task.created_until
             && !(job.phase.is_held() && handoff::is_replaced(store, &job.id))
             && dashboard::sift(store, &sieve, job).is_some()
+            && !store.is_purged(job)
     };
     let found = if let Ok(id) = JobId::parse(&task.search.text) {
         task.scan = JobScan::default();

@@ -134,7 +134,8 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
         let slots = store.scan_slots.take();
         shipment.matches.search(&store.jobs, store.queues.find(&shipment.queue), slots);
     }
-    let jobs: Vec<JobIndex> = std::iter::from_fn(|| shipment.matches.next(&store.jobs)).take(BATCH).collect();
+    let matches = std::iter::from_fn(|| shipment.matches.next(&store.jobs));
+    let jobs: Vec<JobIndex> = matches.filter(|job| !store.is_purged(&store.jobs[*job])).take(BATCH).collect();
     if jobs.is_empty() {
         shipment.next_at = store.rt.now + SEARCH_PAUSE;
         if !shipment.matches.is_searching() {

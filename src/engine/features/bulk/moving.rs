@@ -273,7 +273,7 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
             && store.jobs.member(index).is_some_and(|member| {
                 store.jobs.groups().before(member).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
             });
-        (job.ctime <= task.created_until && !is_early).then(|| (index, to.to_vec()))
+        (job.ctime <= task.created_until && !is_early && !store.is_purged(job)).then(|| (index, to.to_vec()))
     };
     if let Some(matches) = &mut task.matches {
         return std::iter::from_fn(|| matches.next(&store.jobs)).find_map(destination);
@@ -284,7 +284,8 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
 
 /// No job is at hand: the search goes on, or other nodes may have more.
 fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
-    if task.matches.as_ref().is_some_and(Matches::is_searching) {
+    let is_purging = store.queues.find_queue(&task.from).is_some_and(|(_, queue)| queue.is_purging());
+    if is_purging || task.matches.as_ref().is_some_and(Matches::is_searching) {
         task.next_at = store.rt.now + SEARCH_PAUSE;
         // The other nodes need about as long for their searches, so this time does not count as waiting for them.
         task.last_job_at += SEARCH_PAUSE;

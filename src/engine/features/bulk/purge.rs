@@ -1,35 +1,67 @@
 //! QPURGE: ends all jobs of a queue that exist now.
 //!
 //! It sets a time in the policy of the queue: jobs that were created until then are over. So it reaches all nodes, those too
-//! that are away or join later, and a job cannot come back with any of them. Each node removes its own replicas: the queued ones
-//! at once, the others in a pass over all jobs. With WHERE the time has a field of its own, whose name ends with the filter.
+//! that are away or join later, and a job cannot come back with any of them. With WHERE the time has a field of its own, whose
+//! name ends with the filter.
+//!
+//! Each node removes its own replicas: a bounded number of queued ones at once, the others in a pass over all jobs. Until that
+//! pass ends, the queue checks each job before delivering it (`store/queue/purging.rs`). If queued jobs are left to the pass, the
+//! client's reply waits for it.
+
+use std::collections::VecDeque;
 
 use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::input::ClientId;
 use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::purge::{PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
 use crate::engine::api::reply::Reply;
 use crate::engine::replication::Replicator;
+use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::job_scan::JobScan;
-use crate::types::Filter;
+use crate::engine::store::queue::Queue;
+use crate::types::{Filter, JobId};
 
-/// How many jobs one piece of the pass ends.
+/// How many jobs one step ends at most, and how many queues it releases.
 const MOST_AT_ONCE: usize = 1024;
 
-/// The pass that ends purged jobs which wait in no queue.
+/// The passes that end purged jobs. Each has a number; a purge is complete when a pass that began after it has ended.
 #[derive(Debug, Default)]
 pub(crate) struct Purges {
     scan: JobScan,
+    /// The last pass that has begun, and the last one that is needed.
+    begun: u64,
+    needed: u64,
+    /// The queues and clients that wait for the end of a pass, in the order of the passes.
+    queues: VecDeque<(u64, QueueId)>,
+    clients: VecDeque<(u64, ClientId)>,
+    /// The client whose QPURGE is carried out in this step.
+    requester: Option<ClientId>,
+    /// How many queued jobs have been looked at since the last round of background work or QPURGE.
+    examined: usize,
 }
 
 impl Purges {
     pub(crate) fn has_work(&self) -> bool {
-        self.scan.is_running()
+        self.scan.is_running() || self.needed > self.begun || !self.queues.is_empty()
     }
-}
 
-impl Purges {
+    /// Sends the reply to QPURGE: a refusal now, OK when the purged jobs have left this node's queues.
+    pub(crate) fn reply_when_purged(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        reply: Reply,
+        out: &mut Effects,
+    ) {
+        if !matches!(reply, Reply::Ok) {
+            return out.reply(client, reply);
+        }
+        store.rt.blocked.insert(client, WaitsFor::Nodes);
+        (self.requester, self.examined) = (Some(client), 0);
+    }
+
     /// The queues that a name stands for were purged, here or elsewhere: ends their jobs.
     pub(crate) fn queues_were_purged(
         &mut self,
@@ -38,33 +70,97 @@ impl Purges {
         name: &[u8],
         out: &mut Effects,
     ) {
-        self.scan = JobScan::START;
+        self.needed = self.begun + 1;
         store.rt.work_by(store.rt.now);
+        let mut has_backlog = false;
         for queue in store.queues.matching(name) {
-            purge_waiting(store, replicator, queue, out);
+            has_backlog |= self.purge_queue(store, replicator, queue, out);
+        }
+        match self.requester.take() {
+            Some(client) if has_backlog => self.clients.push_back((self.needed, client)),
+            Some(client) => store.rt.blocked.answer(client, Reply::Ok, out),
+            None => {}
         }
     }
 
-    /// Goes on with the pass over all jobs, if there is one.
+    /// Ends the purged jobs that wait in a queue, which are among its oldest. True if some may be left to the pass.
+    fn purge_queue(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        name: QueueId,
+        out: &mut Effects,
+    ) -> bool {
+        let Some((_, queue)) = store.queues.slot(name.0 as usize) else { return false };
+        let (until, most) = (queue.policy.last_purge(), MOST_AT_ONCE - self.examined);
+        let mut oldest = queue.oldest_while(&store.jobs, most + 1, |job| was_purged(job.ctime, until));
+        let has_backlog = oldest.len() > most;
+        oldest.truncate(most);
+        self.examined += oldest.len();
+        for index in oldest {
+            if store.is_purged(&store.jobs[index]) {
+                replicator.end_purged(store, index, out);
+            }
+        }
+        // Purged jobs that are leased or delayed may come back to the queue before the pass reaches them.
+        if store.queues.has_jobs(name)
+            && let Some(queue) = store.queues.queue_mut(name)
+        {
+            queue.begin_purge(self.needed, has_backlog, &store.jobs);
+            self.queues.push_back((self.needed, name));
+            store.signal(name);
+        }
+        has_backlog
+    }
+
+    /// Goes on with the pass over all jobs, if one is needed.
     pub(crate) fn go_on_purging(
         &mut self,
         store: &mut Store,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
-        if !self.scan.is_running() {
-            return;
+        self.examined = 0;
+        if !self.scan.is_running() && self.needed > self.begun {
+            (self.scan, self.begun) = (JobScan::START, self.needed);
         }
-        let slots = store.scan_slots.take();
-        let mut scan = self.scan;
-        let purged = scan.next(&store.jobs, slots, MOST_AT_ONCE, |job| store.is_purged(job));
-        self.scan = scan;
-        for index in purged {
-            // Jobs that wait for their copies together end together.
-            if store.jobs.get(index).is_some() {
+        if self.scan.is_running() {
+            let slots = store.scan_slots.take();
+            for index in self.scan.next(&store.jobs, slots, MOST_AT_ONCE, |job| store.is_purged(job)) {
+                // Jobs that wait for their copies together end together.
+                let Some(job) = store.jobs.get(index) else { continue };
+                if store.queues.queue(job.queue).and_then(Queue::purged_next) == Some(index) {
+                    store.signal(job.queue);
+                }
                 replicator.end_purged(store, index, out);
             }
         }
+        self.release(store, self.begun - u64::from(self.scan.is_running()), out);
+    }
+
+    /// Releases the queues and clients that have waited for passes up to this one.
+    fn release(&mut self, store: &mut Store, ended: u64, out: &mut Effects) {
+        for _ in 0..MOST_AT_ONCE {
+            let Some((_, name)) = self.queues.pop_front_if(|(pass, _)| *pass <= ended) else { break };
+            if store.queues.slot(name.0 as usize).is_some() {
+                store.queues.open(name, store.rt.now).end_purge(ended);
+                store.signal(name);
+            }
+        }
+        while let Some((_, client)) = self.clients.pop_front_if(|(pass, _)| *pass <= ended) {
+            // The reply must tell if the purge cannot be stored, as it does in the step of the command.
+            store.hold_replies(Hold::Policy);
+            store.nodes.must_be_saved();
+            store.save_changed_nodes(out);
+            store.rt.blocked.answer(client, Reply::Ok, out);
+        }
+    }
+}
+
+/// Ends a purged job that was taken out of its queue.
+pub(crate) fn end_skipped(store: &mut Store, replicator: &mut Replicator, id: JobId, out: &mut Effects) {
+    if let Some(index) = store.jobs.find(&id).filter(|index| store.is_purged(&store.jobs[*index])) {
+        replicator.end_purged(store, index, out);
     }
 }
 
@@ -86,15 +182,4 @@ pub(crate) fn purge(store: &mut Store, queue: &[u8], filter: Option<&Filter>, ou
     store.change_policy(queue, values.collect(), out);
     store.store_policies(out);
     Reply::Ok
-}
-
-/// Ends the jobs that wait in a queue and were purged. They are among the oldest ones.
-fn purge_waiting(store: &mut Store, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
-    let Some(queue) = store.queues.queue(name) else { return };
-    let until = queue.policy.last_purge();
-    for index in queue.oldest_while(&store.jobs, |job| was_purged(job.ctime, until)) {
-        if store.is_purged(&store.jobs[index]) {
-            replicator.end_purged(store, index, out);
-        }
-    }
 }

@@ -2,8 +2,10 @@
 //!
 //! The body lies in the outcome of the job at each node that held it. The node that is asked asks the others, and merges their
 //! replies in order of creation. A job that several nodes have retained is one row.
+//!
+//! A node examines a bounded number of jobs for one request. If a filter lets too few pass, the read takes several rounds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::bus::{Features, Message};
 use crate::engine::api::effect::{Effects, Outgoing};
@@ -21,6 +23,11 @@ use crate::types::{Ctime, Filter, JobId, Millis, NodeIndex, NodeSet, UnixMillis}
 const PATIENCE: Millis = Millis(1000);
 /// After so many bytes an answer ends, and tells that there is more.
 const ANSWER_BYTES: usize = 1 << 20;
+/// How many retained jobs a node examines for one request.
+const MOST_EXAMINED: usize = 1024;
+/// Set in a request ID by a node that understands a boundary row: the creation time of the last examined job, and nothing else.
+/// Older nodes return the ID as it is, and examine as many jobs as it takes.
+const ACCEPTS_BOUNDARY: u64 = 1 << 63;
 
 /// Who reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,27 +41,39 @@ pub(crate) enum Reader {
 /// What is kept, by creation and ID.
 pub(crate) type KeptRows = BTreeMap<(Ctime, JobId), Vec<u8>>;
 
-/// A question that other nodes have not answered yet.
+/// A read that has not finished.
 #[derive(Debug)]
 struct Reading {
     reader: Reader,
-    rows: KeptRows,
-    /// Up to there all who answered have told everything.
-    told: Ctime,
+    queue: Box<[u8]>,
+    /// Where the current round begins, and where the read ends.
+    from: Ctime,
+    to: Ctime,
+    filter: Option<Filter>,
     count: usize,
+    /// The rows of all rounds.
+    rows: KeptRows,
+    /// The size of the rows of finished rounds.
+    bytes: usize,
+    /// Up to there all who answered in this round have told everything.
+    told: Ctime,
 }
 
-/// The reads that wait for other nodes.
+/// All unfinished reads.
 #[derive(Debug, Default)]
-pub(crate) struct Readings(Gather<Reading>);
+pub(crate) struct Readings {
+    rounds: Gather<Reading>,
+    /// Those between two rounds.
+    paused: VecDeque<Reading>,
+}
 
 impl Readings {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.0.next_deadline()
+        if self.paused.is_empty() { self.rounds.next_deadline() } else { Some(UnixMillis(0)) }
     }
 
     pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
-        self.0.forget_node(node, now);
+        self.rounds.forget_node(node, now);
     }
 }
 
@@ -73,26 +92,36 @@ impl Reading {
     fn take(&mut self, jobs: Vec<(JobId, Vec<u8>)>, whole: bool) {
         let mut last = Ctime(0);
         for (id, bytes) in jobs {
-            let Some(kept) = KeptJob::read(&bytes) else { continue };
-            last = kept.created;
-            self.rows.insert((kept.created, id), bytes);
+            if let Ok(boundary) = bytes.as_slice().try_into() {
+                last = Ctime(u64::from_le_bytes(boundary));
+            } else if let Some(kept) = KeptJob::read(&bytes) {
+                last = kept.created;
+                self.rows.insert((kept.created, id), bytes);
+            }
         }
         if !whole {
             self.told = self.told.min(last);
         }
     }
 
-    /// The next jobs, and where those behind them begin, if there are any.
-    fn finish(mut self) -> (KeptRows, Option<Ctime>) {
+    /// Keeps the rows that are complete and wanted. Returns where those behind them begin, if there are any.
+    fn finish_round(&mut self) -> Option<Ctime> {
         let mut end = self.told;
         // Jobs that were created at the same instant stay together.
-        if let Some(((last, _), _)) = self.rows.iter().nth(self.count.saturating_sub(1))
+        if self.rows.len() > self.count
+            && let Some(((last, _), _)) = self.rows.iter().nth(self.count.saturating_sub(1))
             && self.rows.keys().next_back().is_some_and(|(youngest, _)| youngest > last)
         {
             end = end.min(*last);
         }
-        self.rows.retain(|(created, _), _| *created <= end);
-        (self.rows, (end != Ctime(u64::MAX)).then(|| Ctime(end.0 + 1)))
+        let (first, next) = (JobId::from_bytes([0; 24]), Ctime(end.0.checked_add(1)?));
+        self.rows.split_off(&(next, first));
+        self.bytes += self.rows.range((self.from, first)..).map(|(_, row)| row.len()).sum::<usize>();
+        Some(next)
+    }
+
+    fn is_full(&self) -> bool {
+        self.rows.len() >= self.count || self.bytes > ANSWER_BYTES
     }
 }
 
@@ -117,25 +146,32 @@ impl Readings {
         request: &ReadKept<'_>,
         out: &mut Effects,
     ) -> Option<Page> {
-        let ReadKept { queue, from, to, count, filter } = request;
-        let (jobs, whole) = kept_here(store, queue, (*from, *to), *count, filter.as_ref());
+        let reading = Reading {
+            reader,
+            queue: request.queue.into(),
+            from: request.from,
+            to: request.to,
+            filter: request.filter.clone(),
+            count: request.count as usize,
+            rows: BTreeMap::new(),
+            bytes: 0,
+            told: Ctime(u64::MAX),
+        };
+        self.begin_round(store, reading, out)
+    }
+
+    fn begin_round(&mut self, store: &mut Store, reading: Reading, out: &mut Effects) -> Option<Page> {
+        let (from, to, count) = (reading.from, reading.to, (reading.count - reading.rows.len()) as u32);
+        let request = ReadKept { queue: &reading.queue, from, to, count, filter: reading.filter.clone() };
+        let (jobs, whole) = kept_here(store, &request, MOST_EXAMINED);
+        let queue = reading.queue.to_vec().into();
+        let filter = reading.filter.as_ref().map_or(&b""[..], Filter::text).to_vec().into();
         // Members of versions without retained jobs have none to miss.
         let members = store.nodes.those_maybe_with(Features::KEYS);
         let asked = store.nodes.those_with(Features::KEYS).intersection(store.nodes.linked());
-        let reading =
-            Reading { reader, rows: BTreeMap::new(), told: Ctime(u64::MAX), count: *count as usize };
-        let question = self.0.begin(reading, members, asked, store.rt.now + PATIENCE);
+        let question = self.rounds.begin(reading, members, asked, store.rt.now + PATIENCE) | ACCEPTS_BOUNDARY;
         store.rt.work_by(store.rt.now + PATIENCE);
-        let filter = filter.as_ref().map_or(&b""[..], Filter::text).to_vec().into();
-        let message = Message::AskKept {
-            question,
-            queue: queue.to_vec().into(),
-            from: *from,
-            to: *to,
-            count: *count,
-            filter,
-        };
-        store.nodes.send_all(asked, &message, out);
+        store.nodes.send_all(asked, &Message::AskKept { question, queue, from, to, count, filter }, out);
         self.kept_message(store, NodeIndex::MYSELF, question, whole, jobs, out)
     }
 
@@ -149,36 +185,73 @@ impl Readings {
         jobs: Vec<(JobId, Vec<u8>)>,
         out: &mut Effects,
     ) -> Option<Page> {
-        let gathered = self.0.reply(question, sender, |reading| reading.take(jobs, whole))?;
-        finish_reading(store, gathered, out)
+        let gathered =
+            self.rounds.reply(question & !ACCEPTS_BOUNDARY, sender, |reading| reading.take(jobs, whole))?;
+        self.end_round(store, gathered, out)
     }
 
-    /// Finishes the reads whose time is up.
-    pub(crate) fn time_out_readings(&mut self, store: &mut Store, out: &mut Effects) -> Vec<Page> {
-        let mut pages = Vec::new();
-        while let Some(gathered) = self.0.pop_overdue(store.rt.now) {
-            pages.extend(finish_reading(store, gathered, out));
+    /// Begins the next round of one read, and ends the rounds whose time is up.
+    pub(crate) fn continue_readings(&mut self, store: &mut Store, out: &mut Effects) -> Vec<Page> {
+        let paused = self.paused.pop_front();
+        let mut pages = Vec::from_iter(paused.and_then(|reading| self.begin_round(store, reading, out)));
+        while let Some(gathered) = self.rounds.pop_overdue(store.rt.now) {
+            pages.extend(self.end_round(store, gathered, out));
         }
         pages
     }
+
+    fn end_round(
+        &mut self,
+        store: &mut Store,
+        gathered: Gathered<Reading>,
+        out: &mut Effects,
+    ) -> Option<Page> {
+        let (mut reading, missing) = match gathered {
+            Gathered::Complete(reading) => (reading, NodeSet::EMPTY),
+            Gathered::Partial(reading, missing) => (reading, missing),
+        };
+        let next = reading.finish_round();
+        let client = match reading.reader {
+            Reader::Replay(task) => return Some(Page { task, rows: reading.rows, next, missing }),
+            Reader::Client(client) => client,
+        };
+        store.rt.blocked.waits_for(client)?;
+        // A reader that pages on would never see the jobs of a slow node. Those of a failed node are lost with it.
+        let silent = missing.intersection(store.nodes.alive()).len();
+        if silent > 0 {
+            let text = format!(
+                "NOREPL {silent} of the nodes did not answer, so retained jobs may be missing. Try again"
+            );
+            out.refuse(client, Refusal::NotEnoughNodes, text);
+        } else if let Some(from) = next.filter(|next| *next > reading.from && !reading.is_full()) {
+            self.paused.push_back(Reading { from, told: Ctime(u64::MAX), ..reading });
+            store.rt.work_by(store.rt.now);
+            return None;
+        } else {
+            out.reply(client, Reply::Words(reading.rows.iter().filter_map(reply_row).collect()));
+        }
+        store.rt.blocked.remove(client);
+        None
+    }
 }
 
-/// What this node has kept of a queue, and whether there is no more.
-fn kept_here(
-    store: &Store,
-    queue: &[u8],
-    (from, to): (Ctime, Ctime),
-    count: u32,
-    filter: Option<&Filter>,
-) -> (Vec<(JobId, Vec<u8>)>, bool) {
+/// What this node has kept of a queue, and whether there is no more. After `most_examined` jobs it ends with a boundary row.
+fn kept_here(store: &Store, request: &ReadKept<'_>, most_examined: usize) -> (Vec<(JobId, Vec<u8>)>, bool) {
+    let &ReadKept { queue, from, to, count, ref filter } = request;
     let policy = store.policy_by_name(store.queues.find(queue), queue);
-    let (mut jobs, mut bytes) = (Vec::new(), 0);
-    for id in store.outcomes.kept.range(queue, from, to) {
+    let (mut jobs, mut bytes, mut last) = (Vec::new(), 0, from);
+    for (examined, id) in store.outcomes.kept.range(queue, from, to).enumerate() {
         let kept = store.outcomes.get(&id).and_then(|outcome| outcome.extras.get(KEPT));
         let Some((kept, job)) = kept.and_then(|kept| Some((kept, KeptJob::read(kept)?))) else {
             continue;
         };
-        if policy.has_purged(job.created, |filter| job.passes(Some(filter))) || !job.passes(filter) {
+        // Jobs that were created at the same instant stay together.
+        if examined >= most_examined && job.created > last {
+            jobs.push((id, last.0.to_le_bytes().to_vec()));
+            return (jobs, false);
+        }
+        last = job.created;
+        if policy.has_purged(job.created, |filter| job.passes(Some(filter))) || !job.passes(filter.as_ref()) {
             continue;
         }
         if jobs.len() as u32 > count || bytes > ANSWER_BYTES {
@@ -198,35 +271,9 @@ pub(crate) fn ask_kept(
     request: &ReadKept<'_>,
     out: &mut Effects,
 ) {
-    let ReadKept { queue, from, to, count, filter } = request;
-    let (jobs, whole) = kept_here(store, queue, (*from, *to), *count, filter.as_ref());
+    let most_examined = if question & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MOST_EXAMINED };
+    let (jobs, whole) = kept_here(store, request, most_examined);
     store.nodes.send(sender, Outgoing::Other(Box::new(Message::Kept { question, whole, jobs })), out);
-}
-
-fn finish_reading(store: &mut Store, gathered: Gathered<Reading>, out: &mut Effects) -> Option<Page> {
-    let (reading, missing) = match gathered {
-        Gathered::Complete(reading) => (reading, NodeSet::EMPTY),
-        Gathered::Partial(reading, missing) => (reading, missing),
-    };
-    let reader = reading.reader;
-    let (rows, next) = reading.finish();
-    let client = match reader {
-        Reader::Replay(task) => return Some(Page { task, rows, next, missing }),
-        Reader::Client(client) => client,
-    };
-    store.rt.blocked.remove(client)?;
-    // A reader that pages on would never see the jobs of a slow node. Those of a failed node are lost with it.
-    match missing.intersection(store.nodes.alive()).len() {
-        0 => out.reply(client, Reply::Words(rows.iter().filter_map(reply_row).collect())),
-        silent => out.refuse(
-            client,
-            Refusal::NotEnoughNodes,
-            format!(
-                "NOREPL {silent} of the nodes did not answer, so retained jobs may be missing. Try again"
-            ),
-        ),
-    }
-    None
 }
 
 fn reply_row(((created, id), bytes): (&(Ctime, JobId), &Vec<u8>)) -> Option<Vec<Vec<u8>>> {

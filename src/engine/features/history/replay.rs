@@ -201,10 +201,11 @@ impl Replays {
             is_partial: false,
         });
         self.continue_replays(store, replicator, searches, readings, out);
+        self.next_deadline().into_iter().for_each(|at| store.rt.work_by(at));
         out.reply(client, Reply::Words(vec![vec![b"name".to_vec(), name]]));
     }
 
-    /// Reads the next page of each replay whose time has come.
+    /// Reads the next page of the replay that has been due longest.
     pub(crate) fn continue_replays(
         &mut self,
         store: &mut Store,
@@ -213,23 +214,19 @@ impl Replays {
         readings: &mut Readings,
         out: &mut Effects,
     ) {
-        for at in 0..self.tasks.len() {
-            let task = &mut self.tasks[at];
-            if !matches!(task.stage, Stage::ReadAt(due) if due <= store.rt.now) {
-                continue;
-            }
-            task.stage = Stage::Reading;
-            let (reader, queue) = (Reader::Replay(task.number), task.queue.clone());
-            let request = ReadKept {
-                queue: &queue,
-                from: task.from,
-                to: task.to,
-                count: PAGE,
-                filter: task.filter.clone(),
-            };
-            if let Some(page) = readings.read_page(store, reader, &request, out) {
-                self.replay_page(store, replicator, searches, page, out);
-            }
+        let due = |task: &Task| if let Stage::ReadAt(at) = task.stage { at } else { UnixMillis::NEVER };
+        let next = self.tasks.iter_mut().min_by_key(|task| due(task));
+        let Some(task) = next.filter(|task| due(task) <= store.rt.now) else { return };
+        task.stage = Stage::Reading;
+        let request = ReadKept {
+            queue: &task.queue,
+            from: task.from,
+            to: task.to,
+            count: PAGE,
+            filter: task.filter.clone(),
+        };
+        if let Some(page) = readings.read_page(store, Reader::Replay(task.number), &request, out) {
+            self.replay_page(store, replicator, searches, page, out);
         }
     }
 

@@ -5,9 +5,10 @@
 //! those of RC1 among them, are counted in the reply.
 //!
 //! A scan goes by a number made of the name, which all nodes compute alike: each tells its next queues in that order, and
-//! what lies beyond the last one of any node is left to the next call.
+//! what lies beyond the last one of any node is left to the next call. A node indexes its queues in that order when a scan
+//! begins; with many queues, the first answer waits for that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::bus::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
@@ -18,14 +19,18 @@ use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
-use crate::engine::store::policy::map::fold;
 use crate::engine::store::queue::Queue;
-use crate::types::{Millis, NodeIndex, QueueFigures, UnixMillis};
+use crate::engine::store::queue_table::scan_order::scan_place;
+use crate::types::{Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 
 /// How long other nodes may take to answer.
 const PATIENCE: Millis = Millis(1000);
 /// Most queues that one answer tells of.
 const MOST_QUEUES: usize = 10_000;
+/// How many slots of the queue table one step indexes.
+const INDEX_SLOTS: usize = 4096;
+/// How long the index outlasts the last scan.
+const INDEX_LIFETIME: Millis = Millis(60_000);
 
 /// A client's question that other nodes have not answered yet.
 #[derive(Debug)]
@@ -40,17 +45,33 @@ struct Question {
     scanned: u64,
 }
 
-/// All of them.
+/// A node's request, which may be this one's, for the next queues of a scan.
+#[derive(Debug)]
+struct PageRequest {
+    node: NodeId,
+    question: u64,
+    after: u64,
+    count: u32,
+}
+
+/// The questions that this node asks, and those that it has yet to answer.
 #[derive(Debug, Default)]
-pub(crate) struct Questions(Gather<Question>);
+pub(crate) struct Questions {
+    asked: Gather<Question>,
+    /// The requests that wait for the index.
+    deferred: VecDeque<PageRequest>,
+    /// When the index is dropped, if there is one.
+    index_until: Option<UnixMillis>,
+}
 
 impl Questions {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.0.next_deadline()
+        let index = if self.deferred.is_empty() { self.index_until } else { Some(UnixMillis(0)) };
+        self.asked.next_deadline().into_iter().chain(index).min()
     }
 
     pub(crate) fn forget_node(&mut self, node: NodeIndex, now: UnixMillis) {
-        self.0.forget_node(node, now);
+        self.asked.forget_node(node, now);
     }
 }
 
@@ -68,7 +89,6 @@ impl Questions {
             Global::Queue(queue) => (GlobalAbout::Queue, Some(queue), 0, 1),
             Global::Scan { cursor, count } => (GlobalAbout::Scan { cursor }, None, cursor, count),
         };
-        let (rows, whole) = figures(store, queue, after, count as usize);
         let (asked, deadline) = (store.nodes.responsive(), store.rt.now + PATIENCE);
         let merged = Question {
             client,
@@ -78,12 +98,59 @@ impl Questions {
             about,
             scanned: u64::MAX,
         };
-        let question = self.0.begin(merged, store.nodes.members(), asked, deadline);
+        let question = self.asked.begin(merged, store.nodes.members(), asked, deadline);
         store.rt.blocked.insert(client, WaitsFor::Nodes);
         store.rt.work_by(deadline);
-        let queue = queue.map(|queue| queue.to_vec().into());
-        store.nodes.send_all(asked, &Message::AskFigures { question, queue, after, count }, out);
-        self.figures_message(store, NodeIndex::MYSELF, question, whole, rows, out);
+        let message =
+            Message::AskFigures { question, queue: queue.map(|queue| queue.to_vec().into()), after, count };
+        store.nodes.send_all(asked, &message, out);
+        self.ask_figures(store, NodeIndex::MYSELF, question, queue, (after, count), out);
+    }
+
+    /// ASKFIGURES: a node, which may be this one, wants to know what this one knows about a queue, or about the next queues.
+    pub(crate) fn ask_figures(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        question: u64,
+        queue: Option<&[u8]>,
+        (after, count): (u64, u32),
+        out: &mut Effects,
+    ) {
+        if let Some(name) = queue {
+            let found = store.queues.find_queue(name).map(|(id, queue)| figures_of(store, id, queue));
+            return self.send_figures(store, sender, question, (found.into_iter().collect(), true), out);
+        }
+        self.deferred.push_back(PageRequest { node: store.nodes.id(sender), question, after, count });
+        self.answer_deferred(store, out);
+    }
+
+    /// Indexes more queues, and answers the oldest request if the index is complete.
+    fn answer_deferred(&mut self, store: &mut Store, out: &mut Effects) {
+        let until = *self.index_until.insert(store.rt.now + INDEX_LIFETIME);
+        if store.queues.index_scan_order(INDEX_SLOTS)
+            && let Some(PageRequest { node, question, after, count }) = self.deferred.pop_front()
+            && let Some(node) =
+                store.nodes.find_member(&node).or((node == store.nodes.me()).then_some(NodeIndex::MYSELF))
+        {
+            let page = page_of_figures(store, after, count as usize);
+            self.send_figures(store, node, question, page, out);
+        }
+        store.rt.work_by(if self.deferred.is_empty() { until } else { store.rt.now });
+    }
+
+    fn send_figures(
+        &mut self,
+        store: &mut Store,
+        to: NodeIndex,
+        question: u64,
+        (queues, whole): (Vec<QueueFigures>, bool),
+        out: &mut Effects,
+    ) {
+        if to == NodeIndex::MYSELF {
+            return self.figures_message(store, to, question, whole, queues, out);
+        }
+        store.nodes.send(to, Outgoing::Other(Box::new(Message::Figures { question, whole, queues })), out);
     }
 
     /// FIGURES: another node has answered.
@@ -96,30 +163,26 @@ impl Questions {
         queues: Vec<QueueFigures>,
         out: &mut Effects,
     ) {
-        if let Some(gathered) = self.0.reply(number, sender, |question| question.take(queues, whole)) {
+        if let Some(gathered) = self.asked.reply(number, sender, |question| question.take(queues, whole)) {
             answer_question(store, gathered, out);
         }
     }
 
-    /// Answers questions for which other nodes have had time enough.
-    pub(crate) fn answer_without_the_silent(&mut self, store: &mut Store, out: &mut Effects) {
-        while let Some(gathered) = self.0.pop_overdue(store.rt.now) {
+    /// Continues or drops the index, and answers questions for which other nodes have had time enough.
+    pub(crate) fn continue_questions(&mut self, store: &mut Store, out: &mut Effects) {
+        if !self.deferred.is_empty() {
+            self.answer_deferred(store, out);
+        } else if self.index_until.take_if(|until| *until <= store.rt.now).is_some() {
+            store.queues.forget_scan_order();
+        }
+        // This node's own part is never left out.
+        let me = store.nodes.me();
+        while self.deferred.iter().all(|request| request.node != me)
+            && let Some(gathered) = self.asked.pop_overdue(store.rt.now)
+        {
             answer_question(store, gathered, out);
         }
     }
-}
-
-/// ASKFIGURES: another node wants to know what this one knows about queues.
-pub(crate) fn ask_figures(
-    store: &mut Store,
-    sender: NodeIndex,
-    question: u64,
-    queue: Option<&[u8]>,
-    (after, count): (u64, u32),
-    out: &mut Effects,
-) {
-    let (queues, whole) = figures(store, queue, after, count as usize);
-    store.nodes.send(sender, Outgoing::Other(Box::new(Message::Figures { question, whole, queues })), out);
 }
 
 fn answer_question(store: &mut Store, gathered: Gathered<Question>, out: &mut Effects) {
@@ -130,31 +193,12 @@ fn answer_question(store: &mut Store, gathered: Gathered<Question>, out: &mut Ef
     store.rt.blocked.answer(question.client, question.answer(silent, store.rt.now), out);
 }
 
-/// What this node knows about one queue, or about the next `count` after a place in the order of scans, and whether
-/// there are no more.
-fn figures(store: &Store, queue: Option<&[u8]>, after: u64, count: usize) -> (Vec<QueueFigures>, bool) {
-    if let Some(name) = queue {
-        let found = store.queues.find_queue(name);
-        return (found.map(|(id, queue)| figures_of(store, id, queue)).into_iter().collect(), true);
-    }
-    let count = count.clamp(1, MOST_QUEUES);
-    let mut next: Vec<(u64, QueueId)> = Vec::new();
-    for slot in 0..store.queues.slots() {
-        let Some((id, _)) = store.queues.slot(slot) else { continue };
-        let place = place_of(store.queues.name(id));
-        if place > after {
-            next.push((place, id));
-        }
-        if next.len() >= 2 * count + 64 {
-            next.select_nth_unstable(count);
-            next.truncate(count + 1);
-        }
-    }
-    next.sort_unstable();
-    let whole = next.len() <= count;
-    next.truncate(count);
-    let queues = next.iter().filter_map(|(_, id)| Some(figures_of(store, *id, store.queues.queue(*id)?)));
-    (queues.collect(), whole)
+/// What this node knows about the next `count` queues after a place in the order of scans, and whether there are no more.
+fn page_of_figures(store: &Store, after: u64, count: usize) -> (Vec<QueueFigures>, bool) {
+    let mut next = store.queues.in_scan_order(after);
+    let page = next.by_ref().take(count.clamp(1, MOST_QUEUES));
+    let queues = page.filter_map(|id| Some(figures_of(store, id, store.queues.queue(id)?))).collect();
+    (queues, next.next().is_none())
 }
 
 pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
@@ -179,10 +223,10 @@ impl Question {
     fn take(&mut self, queues: Vec<QueueFigures>, whole: bool) {
         self.answered += 1;
         if !whole && let Some(last) = queues.last() {
-            self.scanned = self.scanned.min(place_of(&last.name));
+            self.scanned = self.scanned.min(scan_place(&last.name));
         }
         for queue in queues {
-            let place = (place_of(&queue.name), queue.name.clone());
+            let place = (scan_place(&queue.name), queue.name.clone());
             match self.queues.get_mut(&place) {
                 Some(known) => known.add(&queue),
                 None => drop(self.queues.insert(place, queue)),
@@ -204,9 +248,4 @@ impl Question {
             age: now.since(self.asked_at),
         }))
     }
-}
-
-/// Where a queue stands in the order of scans; not at either end.
-fn place_of(name: &[u8]) -> u64 {
-    fold(0, name).clamp(1, u64::MAX - 1)
 }

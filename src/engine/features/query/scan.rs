@@ -80,10 +80,13 @@ pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>) -> Reply {
     // What jobs have left that are over comes after the jobs. It does not tell the queue.
     if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
         let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
-        for (place, id, outcome) in store.outcomes.from(from).filter(|(.., outcome)| outcome.is_of_job()) {
-            if ids.len() + jobs.len() >= extent.elements {
+        for (seen, (place, id, outcome)) in store.outcomes.from(from).enumerate() {
+            if ids.len() + jobs.len() >= extent.elements || seen >= extent.slots {
                 cursor = OUTCOMES | place >> 2;
                 break;
+            }
+            if !outcome.is_of_job() {
+                continue;
             }
             match request.reply {
                 JScanReply::Id => ids.push(id),

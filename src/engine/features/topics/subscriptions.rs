@@ -101,7 +101,9 @@ impl Subscriptions {
         let queue = store.queues.open(id, store.rt.now);
         queue.last_access = store.rt.now;
         let idle = queue.policy.idle_delete.millis();
-        let is_used = queue.take_sign_of_workers() || store.queues.in_flight(id) > 0;
+        let is_used = queue.take_sign_of_workers()
+            || store.queues.in_flight(id) > 0
+            || store.queues.is_wanted_by_pattern(id, store.rt.now - look_every(idle), &store.jobs);
         if is_used {
             let message = Message::Match { queue: name.to_vec().into(), word: Matching::InUse };
             store.nodes.send_all(store.nodes.responsive(), &message, out);

@@ -108,7 +108,7 @@ impl Store {
         } else if let Some(traffic) = &mut queue.traffic {
             traffic.demand.job_added(self.rt.now);
         }
-        has_excess || !queue.line.is_empty() || !self.nodes.is_alone()
+        has_excess || queue.line.has_listeners() || !self.nodes.is_alone()
     }
 
     /// Takes a job out of its queue, if it is there; its state is then active.
@@ -125,6 +125,17 @@ impl Store {
             self.queues.watch_idle(name, self.rt.now);
         }
         true
+    }
+
+    /// Takes purged jobs off the front of a queue, a bounded number, so that the others need not wait for the purge's pass.
+    #[cold]
+    pub(crate) fn skip_purged(&mut self, name: QueueId) {
+        const MOST_AT_ONCE: usize = 64;
+        for _ in 0..MOST_AT_ONCE {
+            let Some(job) = self.queues.queue(name).and_then(Queue::purged_next) else { return };
+            self.take_out_of_queue(job);
+            self.emit(Event::PurgedJobSkipped(self.jobs[job].id));
+        }
     }
 
     /// Changes the phase of a job, and notes that for the log.
@@ -258,7 +269,7 @@ impl Store {
 
     /// Jobs may stand in this queue for which somebody waits, or for which there is no room: that is seen to at the end of the step.
     pub(crate) fn signal(&mut self, name: QueueId) {
-        let concerns = |queue: &Queue| !queue.line.is_empty() || queue.has_excess();
+        let concerns = |queue: &Queue| queue.line.has_listeners() || queue.has_excess();
         let waited_for = self.queues.queue(name).is_some_and(concerns);
         if waited_for || !self.nodes.is_alone() {
             self.ready.push(name);

@@ -99,6 +99,16 @@ impl Allocator {
         Some(Given { node, round: account.said.round, total: account.given })
     }
 
+    /// What all nodes were given and may not have heard of.
+    pub(crate) fn under_way(&self) -> Vec<Given> {
+        self.accounts.keys().filter_map(|node| self.under_way_to(*node)).collect()
+    }
+
+    /// Whether any node wants permits that it has not been given.
+    pub(crate) fn has_demand(&self) -> bool {
+        self.accounts.values().any(Account::is_open)
+    }
+
     /// Closes the accounts of nodes that cannot be reached.
     pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId) -> bool) {
         self.accounts.retain(|node, _| is_here(node));
@@ -130,7 +140,7 @@ impl Allocator {
 
     /// When the rate allows another permit, if somebody wants one.
     pub(crate) fn next_at(&self, budget: Budget) -> Option<UnixMillis> {
-        let is_wanted = self.accounts.values().any(Account::is_open) && self.used() < budget.in_flight;
+        let is_wanted = self.has_demand() && self.used() < budget.in_flight;
         is_wanted.then(|| UnixMillis(self.next_due.saturating_sub(AHEAD).div_ceil(NANOS_PER_MS)))
     }
 

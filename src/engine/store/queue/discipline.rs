@@ -14,6 +14,7 @@ use std::iter::{self, Peekable};
 use super::groups::{Groups, Head, Stage};
 use super::lanes::Lanes;
 use super::limiter::{Limiter, Limits};
+use super::purging::Purging;
 use super::rules::{Rank, Rules, priority_of};
 use crate::engine::api::policy::values::{Overflow, QueueOrder};
 use crate::engine::runtime::handles::JobIndex;
@@ -78,6 +79,7 @@ pub(super) struct Discipline {
     tolerated: (u64, u64),
     /// Keeps the limits, if there are any.
     pub(super) limiter: Option<Box<Limiter>>,
+    pub(super) purging: Option<Box<Purging>>,
 }
 
 impl Discipline {
@@ -99,7 +101,7 @@ impl Discipline {
 
     /// Whether the queue can do without, until the next job with a priority or a group comes.
     pub(super) fn is_needless(&self) -> bool {
-        self.len == 0 && self.rules == Rules::default()
+        self.len == 0 && self.rules == Rules::default() && self.purging.is_none()
     }
 
     pub(super) fn set_rules(&mut self, rules: Rules, jobs: &JobTable) {
@@ -111,10 +113,14 @@ impl Discipline {
             self.tolerated = (0, 0);
         }
         self.follow_limits();
-        self.rank_anew(jobs);
-        self.groups.follow_rules(rules, jobs);
+        if !before.orders_like(rules) {
+            self.rank_anew(jobs);
+            self.groups.follow_rules(rules, jobs);
+        }
         self.note_next(jobs);
-        self.count_bytes(jobs);
+        if before.room.counts_bytes() != rules.room.counts_bytes() {
+            self.count_bytes(jobs);
+        }
     }
 
     fn follow_limits(&mut self) {
@@ -157,10 +163,15 @@ impl Discipline {
         self.note_next(jobs);
     }
 
-    fn note_next(&mut self, jobs: &JobTable) {
+    pub(super) fn note_next(&mut self, jobs: &JobTable) {
         self.is_group_next = self.groups.first_ready().is_some_and(|(turn, _)| {
             self.first_of_lanes(jobs).is_none_or(|job| turn < self.rules.turn(jobs, job, self.ticket))
         });
+        if self.purging.is_some() {
+            let (granted, ready) = (self.groups.first_granted(), self.groups.first_ready());
+            let next = [self.first_of_lanes(jobs), granted.map(|(job, _)| job), ready.map(|(_, job)| job)];
+            self.purging.iter_mut().for_each(|purging| purging.check_next(next, jobs));
+        }
     }
 
     fn first_of_lanes(&self, jobs: &JobTable) -> Option<JobIndex> {
@@ -170,6 +181,9 @@ impl Discipline {
 
     /// How many jobs may go to other nodes.
     pub(super) fn may_go(&self) -> usize {
+        if self.purging.as_ref().is_some_and(|purging| purging.obstacle.is_some()) {
+            return 0;
+        }
         if self.rules.pause.output { 0 } else { self.len - self.behind_groups() }
     }
 
@@ -189,6 +203,7 @@ impl Discipline {
         let over = |now: u64, tolerated: u64| if now > tolerated { now } else { 0 };
         room.overflow != Overflow::Reject
             && room.is_exceeded(over(self.len as u64, self.tolerated.0), over(self.bytes, self.tolerated.1))
+            && self.purging.as_ref().is_none_or(|purging| !purging.has_backlog)
     }
 
     /// The jobs that wait now may stay, whatever the limits say.

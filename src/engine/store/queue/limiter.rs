@@ -3,7 +3,7 @@
 use super::allocator::{Allocator, Ask, Budget, Given};
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
-use crate::types::{Millis, NodeId, UnixMillis};
+use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
 
 /// What a queue was told about limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +44,8 @@ pub(crate) struct Limiter {
     /// What the home was told last, and when.
     said: Ask,
     said_at: UnixMillis,
+    /// How often that was repeated.
+    repeats: u8,
     received: u64,
     /// Until when workers do not wait for the coordinator, since it has left a request unanswered.
     silent_until: UnixMillis,
@@ -92,13 +94,25 @@ impl Limiter {
         let in_all = |ask: Ask| {
             (ask.received.saturating_add(u64::from(ask.wanted)), ask.received - u64::from(ask.used))
         };
-        let is_unheard = wanted > 0 && now.since(self.said_at) >= ASK_AGAIN;
+        let is_unheard = wanted > 0 && now.since(self.said_at) >= self.repeat_after();
         // A new home, or one that may have missed something, must hear it even if that is nothing.
-        if in_all(ask) == in_all(self.said) && !is_unheard && !is_new {
+        let is_repeated = in_all(ask) == in_all(self.said) && !is_new;
+        if is_repeated && !is_unheard {
             return None;
         }
+        self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
         (self.said, self.said_at) = (ask, now);
         Some(ask)
+    }
+
+    /// When a request for permits is repeated. The coordinator remembers it, so repetitions only repair losses.
+    pub(crate) fn repeat_after(&self) -> Millis {
+        REPEATS.delay(self.repeats.saturating_sub(PROMPT_REPEATS))
+    }
+
+    /// The last request may have been lost.
+    pub(crate) fn reset_backoff(&mut self) {
+        self.repeats = 0;
     }
 
     pub(crate) fn take(&mut self, given: Given) {
@@ -141,6 +155,9 @@ impl Limiter {
 
 /// After what time a node asks again for what it did not get.
 pub(crate) const ASK_AGAIN: Millis = Millis(1000);
+/// After so many repetitions the pause begins to grow.
+const PROMPT_REPEATS: u8 = 2;
+const REPEATS: ExpBackoff = ExpBackoff::new(ASK_AGAIN, Millis(16_000));
 
 #[cfg(test)]
 mod tests {

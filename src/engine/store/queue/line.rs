@@ -9,11 +9,14 @@ pub(crate) struct WaiterKey {
     pub(crate) serial: u32,
 }
 
+/// Marks a queue that a pattern in use matches. It shares a field because the record of a queue has no byte to spare.
+const WATCHED: u32 = 1 << 31;
+
 /// The clients waiting for one queue, first come, first served.
 #[derive(Debug, Default)]
 pub(crate) struct Line {
     waiting: u32,
-    /// How many of them want an answer at once, which other nodes are asked for.
+    /// How many of them want an answer at once, which other nodes are asked for; and [`WATCHED`].
     polling: u32,
     /// `None` if nobody waited since the line was empty: most queues need no room for it.
     #[allow(clippy::box_collection, reason = "8 bytes instead of 32 in the record of every queue")]
@@ -31,7 +34,21 @@ impl Line {
 
     /// How many wait until there is a job.
     pub(crate) fn waiting_for_long(&self) -> u32 {
-        self.waiting - self.polling
+        self.waiting - (self.polling & !WATCHED)
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        self.polling & WATCHED != 0
+    }
+
+    pub(crate) fn set_watched(&mut self, is_watched: bool) {
+        self.polling = self.polling & !WATCHED | if is_watched { WATCHED } else { 0 };
+    }
+
+    /// Whether a client waits or the queue is watched, so that a new job must be signalled.
+    #[inline]
+    pub(crate) fn has_listeners(&self) -> bool {
+        self.waiting | self.polling != 0
     }
 
     /// A client leaves the line. Its place stays until it is skipped, or the line is mostly void.

@@ -52,6 +52,12 @@ impl Rules {
         }
     }
 
+    /// Whether both rules put jobs and groups in the same order.
+    pub(super) fn orders_like(self, other: Rules) -> bool {
+        let Rules { pause, room, limits, watches_workers, .. } = self;
+        self == Rules { pause, room, limits, watches_workers, ..other }
+    }
+
     /// The turn of a job that is next in its group, or among the jobs without a group. `ticket` is the group's place in a fair round.
     pub(super) fn turn(self, jobs: &JobTable, job: JobIndex, ticket: u64) -> Turn {
         let (priority, job) = (priority_of(jobs, job), &jobs[job]);

@@ -1,0 +1,65 @@
+//! A queue whose purged jobs have not all been removed yet. It delivers nothing while its next job is a purged one.
+
+use super::Queue;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::job_table::JobTable;
+use crate::engine::store::policy::map::QueuePolicy;
+
+/// What a queue keeps until a pass over all jobs has removed the purged ones (`features/bulk/purge.rs`).
+pub(super) struct Purging {
+    policy: QueuePolicy,
+    /// The number of that pass.
+    pass: u64,
+    /// Purged jobs may wait in the queue, so its length says nothing about the room in it.
+    pub(super) has_backlog: bool,
+    /// A purged job that is next.
+    pub(super) obstacle: Option<JobIndex>,
+}
+
+impl Purging {
+    /// Any of these jobs may be delivered next.
+    #[cold]
+    pub(super) fn check_next(&mut self, next: [Option<JobIndex>; 3], jobs: &JobTable) {
+        self.obstacle = next.into_iter().flatten().find(|index| {
+            let job = &jobs[*index];
+            self.policy.has_purged(job.ctime, |filter| filter.admits(jobs.extras(job)))
+        });
+    }
+
+    pub(super) fn follow_policy(&mut self, policy: &QueuePolicy) {
+        self.policy = policy.clone();
+    }
+}
+
+impl Queue {
+    /// Checks each next job against the purges until `pass` has ended.
+    pub(crate) fn begin_purge(&mut self, pass: u64, has_backlog: bool, jobs: &JobTable) {
+        let purging = Purging { policy: self.policy.clone(), pass, has_backlog, obstacle: None };
+        let discipline = match &mut self.discipline {
+            Some(discipline) => discipline,
+            None => self.begin_discipline(jobs),
+        };
+        discipline.purging = Some(Box::new(purging));
+        discipline.note_next(jobs);
+    }
+
+    /// A pass has ended. The queue may be waiting for a later one.
+    pub(crate) fn end_purge(&mut self, pass: u64) {
+        if let Some(discipline) = &mut self.discipline {
+            discipline.purging.take_if(|purging| purging.pass <= pass);
+        }
+    }
+
+    pub(crate) fn is_purging(&self) -> bool {
+        self.purging().is_some()
+    }
+
+    /// The purged job that keeps the others from being delivered.
+    pub(crate) fn purged_next(&self) -> Option<JobIndex> {
+        self.purging()?.obstacle
+    }
+
+    fn purging(&self) -> Option<&Purging> {
+        self.discipline.as_ref()?.purging.as_deref()
+    }
+}

@@ -1,0 +1,214 @@
+//! For each name prefix that workers fetch from, the matching queues by the age of their oldest job.
+//!
+//! An index exists only while its prefix is in use, and is built in bounded pieces. Its queues are *watched*: they signal every
+//! job that they get, and [`QueueTable::update_prefixes`] follows. Deliveries are not signalled, so an entry may be too old, and
+//! is corrected when a fetch reaches it.
+//!
+//! What `audit` checks: every queue with a job that may go has an entry that is no younger than its oldest job.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::QueueTable;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::derived::{derived_suffix, is_derived};
+use crate::engine::store::job_table::JobTable;
+use crate::engine::store::queue::Queue;
+use crate::types::{Ctime, UnixMillis};
+
+/// The age of a queue without a job that may go.
+const NO_JOB: Ctime = Ctime(u64::MAX);
+/// What indexing a queue costs, in slots that are only looked at.
+const SLOTS_PER_MEMBER: usize = 16;
+/// What a prefix and each of its queues count against the memory limit.
+const PREFIX_BYTES: usize = 512;
+const MEMBER_BYTES: usize = 4 * size_of::<Position>();
+
+/// A queue's place in an index.
+pub(crate) type Position = (Ctime, QueueId);
+
+#[derive(Debug, Default)]
+struct Index {
+    members: BTreeMap<QueueId, Ctime>,
+    /// The members that have jobs.
+    by_age: BTreeSet<Position>,
+    /// The first slot that has not been looked at, until the index is complete.
+    unseen: Option<usize>,
+    /// Until when workers of this node are known to have wanted jobs.
+    wanted_until: UnixMillis,
+}
+
+impl Index {
+    /// Sets the age of a member, or removes it. Returns by how many members the index grows.
+    fn set(&mut self, id: QueueId, age: Option<Ctime>) -> isize {
+        let before = match age {
+            Some(age) => self.members.insert(id, age),
+            None => self.members.remove(&id),
+        };
+        if before != age {
+            before.into_iter().for_each(|before| _ = self.by_age.remove(&(before, id)));
+            self.by_age.extend(age.filter(|age| *age != NO_JOB).map(|age| (age, id)));
+        }
+        isize::from(age.is_some()) - isize::from(before.is_some())
+    }
+}
+
+/// All indexes.
+#[derive(Debug, Default)]
+pub(super) struct Prefixes {
+    indexes: BTreeMap<Box<[u8]>, Index>,
+    /// How many prefixes there are of each length.
+    lengths: BTreeMap<usize, usize>,
+    bytes: usize,
+}
+
+impl Prefixes {
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Sets a queue's age in each index that its name belongs to, or removes it. False if there is no such index.
+    pub(super) fn set(&mut self, id: QueueId, name: &[u8], age: impl Fn(&[u8]) -> Option<Ctime>) -> bool {
+        let mut is_member = false;
+        for prefix in self.lengths.keys().map_while(|len| name.get(..*len)) {
+            if let Some(index) = self.indexes.get_mut(prefix) {
+                let growth = index.set(id, age(prefix));
+                self.bytes = self.bytes.wrapping_add_signed(growth * MEMBER_BYTES as isize);
+                is_member = true;
+            }
+        }
+        is_member
+    }
+
+    fn of<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a Index)> {
+        let prefixes = self.lengths.keys().map_while(|len| name.get(..*len));
+        prefixes.filter_map(|prefix| Some((prefix, self.indexes.get(prefix)?)))
+    }
+}
+
+impl QueueTable {
+    /// Begins the index of a prefix, or continues it with about as much work as looking at `slots` slots. True if it is complete.
+    pub(crate) fn index_prefix(&mut self, prefix: &[u8], jobs: &JobTable, mut slots: usize) -> bool {
+        if !self.prefixes.indexes.contains_key(prefix) {
+            self.prefixes.indexes.insert(prefix.into(), Index { unseen: Some(0), ..Index::default() });
+            *self.prefixes.lengths.entry(prefix.len()).or_default() += 1;
+            self.prefixes.bytes += PREFIX_BYTES + 2 * prefix.len();
+        }
+        let Some(mut slot) = self.prefixes.indexes[prefix].unseen else { return true };
+        while slot < self.slots() && slots > 0 {
+            if let Some((id, _)) = self.slot(slot).filter(|(id, _)| self.name(*id).starts_with(prefix)) {
+                self.update_prefixes(id, jobs);
+                slots = slots.saturating_sub(SLOTS_PER_MEMBER);
+            }
+            (slot, slots) = (slot + 1, slots.saturating_sub(1));
+        }
+        let unseen = (slot < self.slots()).then_some(slot);
+        self.prefixes.indexes.get_mut(prefix).expect("it was inserted above").unseen = unseen;
+        unseen.is_none()
+    }
+
+    /// Drops the index of a prefix. Its queues stay watched until their next signal.
+    pub(crate) fn forget_prefix(&mut self, prefix: &[u8]) {
+        let Some(index) = self.prefixes.indexes.remove(prefix) else { return };
+        self.prefixes.bytes -= PREFIX_BYTES + 2 * prefix.len() + index.members.len() * MEMBER_BYTES;
+        let count = self.prefixes.lengths.get_mut(&prefix.len()).expect("each prefix is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.prefixes.lengths.remove(&prefix.len());
+        }
+    }
+
+    /// A queue may have another oldest job than before, or none.
+    pub(crate) fn update_prefixes(&mut self, id: QueueId, jobs: &JobTable) {
+        let Some(entry) = &mut self.entries[id.0 as usize] else { return };
+        let (name, Some(queue)) = (entry.name.bytes(), &mut entry.queue) else { return };
+        let is_member = self.prefixes.set(id, name, |prefix| Some(age_for(prefix, name, queue, jobs)));
+        queue.line.set_watched(is_member);
+    }
+
+    /// A queue has been created.
+    pub(super) fn add_to_prefixes(&mut self, id: QueueId) {
+        if let Some(entry) = &mut self.entries[id.0 as usize]
+            && self.prefixes.set(id, entry.name.bytes(), |_| Some(NO_JOB))
+        {
+            entry.queue.iter_mut().for_each(|queue| queue.line.set_watched(true));
+        }
+    }
+
+    /// The next queue with a job that may go, in the order of their oldest jobs.
+    pub(crate) fn next_by_age(
+        &mut self,
+        prefix: &[u8],
+        after: Option<Position>,
+        jobs: &JobTable,
+    ) -> Option<Position> {
+        use std::ops::Bound::{Excluded, Unbounded};
+        loop {
+            let by_age = &self.prefixes.indexes.get(prefix)?.by_age;
+            let (age, id) = *by_age.range((after.map_or(Unbounded, Excluded), Unbounded)).next()?;
+            let queue = self.queue(id).expect("a queue leaves the indexes when it is removed");
+            if age == age_for(prefix, self.name(id), queue, jobs) {
+                return Some((age, id));
+            }
+            self.update_prefixes(id, jobs);
+        }
+    }
+
+    /// All queues that a prefix matches, unless there are more than `most`.
+    pub(crate) fn few_with_prefix(&self, prefix: &[u8], most: usize, jobs: &JobTable) -> Vec<QueueId> {
+        let index = self.prefixes.indexes.get(prefix).filter(|index| index.members.len() <= most);
+        let is_shown = |id: &QueueId| {
+            self.queue(*id).is_some_and(|queue| !is_hidden_from(prefix, self.name(*id), queue, jobs))
+        };
+        index.into_iter().flat_map(|index| index.members.keys().copied()).filter(is_shown).collect()
+    }
+
+    /// The prefixes under which a queue had a job at its last update.
+    pub(crate) fn prefixes_with_job(&self, id: QueueId) -> impl Iterator<Item = &[u8]> {
+        let has_job = move |index: &Index| index.members.get(&id).is_some_and(|age| *age != NO_JOB);
+        self.prefixes.of(self.name(id)).filter(move |(_, index)| has_job(index)).map(|(prefix, _)| prefix)
+    }
+
+    /// Workers of this node want jobs under a prefix until this time.
+    pub(crate) fn want_prefix(&mut self, prefix: &[u8], until: UnixMillis) {
+        self.prefixes.indexes.get_mut(prefix).into_iter().for_each(|index| index.wanted_until = until);
+    }
+
+    /// Whether a worker has wanted jobs of a queue by a pattern since then.
+    pub(crate) fn is_wanted_by_pattern(&self, id: QueueId, since: UnixMillis, jobs: &JobTable) -> bool {
+        let (name, Some(queue)) = (self.name(id), self.queue(id)) else { return false };
+        let mut indexes = self.prefixes.of(name);
+        indexes
+            .any(|(prefix, index)| index.wanted_until >= since && !is_hidden_from(prefix, name, queue, jobs))
+    }
+
+    pub(crate) fn audit_prefixes(&self, jobs: &JobTable) -> Result<(), String> {
+        for (id, queue) in (0..self.slots()).filter_map(|slot| self.slot(slot)) {
+            let name = self.name(id);
+            for (prefix, index) in self.prefixes.of(name).filter(|(_, index)| index.unseen.is_none()) {
+                let is_found = index.members.get(&id).is_some_and(|age| {
+                    *age <= age_for(prefix, name, queue, jobs)
+                        || queue.is_purging()
+                        || derived_suffix(name).is_some()
+                });
+                if !is_found || !queue.line.is_watched() {
+                    return Err(format!("queue {id:?} is missing from the index of a prefix"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// When the oldest job of a queue was created, if a job may go to workers of this prefix.
+fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime {
+    let is_open = queue.may_go() > 0 && !is_hidden_from(prefix, name, queue, jobs);
+    is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| jobs[job].ctime)
+}
+
+/// A queue of dead letters or status checks matches only a pattern that reaches into its suffix. A client may have named an
+/// ordinary queue like one, which shows by its jobs.
+fn is_hidden_from(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> bool {
+    derived_suffix(name).is_some_and(|suffix| prefix.len() + suffix.len() <= name.len() + 1)
+        && queue.oldest(jobs).is_none_or(|job| is_derived(jobs.extras(&jobs[job])))
+}

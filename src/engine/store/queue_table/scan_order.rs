@@ -1,0 +1,76 @@
+//! The queues in the order of QSCAN GLOBAL, which follows from their names and so is the same on all nodes.
+//!
+//! The index exists only while clients scan, and is built in bounded pieces.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use super::QueueTable;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::policy::map::fold;
+
+/// What an entry counts against the memory limit, in a tree that is half full.
+const ENTRY_BYTES: usize = 2 * size_of::<(u64, QueueId)>();
+
+#[derive(Debug, Default)]
+pub(super) struct ScanOrder {
+    queues: BTreeSet<(u64, QueueId)>,
+    /// The queues in the slots before this one are indexed.
+    indexed_slots: usize,
+    /// New slots are indexed too.
+    is_complete: bool,
+}
+
+impl ScanOrder {
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.queues.len() * ENTRY_BYTES
+    }
+
+    pub(super) fn insert(&mut self, id: QueueId, name: &[u8]) {
+        if self.covers(id) {
+            self.queues.insert((scan_place(name), id));
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: QueueId, name: &[u8]) {
+        if self.covers(id) {
+            self.queues.remove(&(scan_place(name), id));
+        }
+    }
+
+    fn covers(&self, id: QueueId) -> bool {
+        self.is_complete || (id.0 as usize) < self.indexed_slots
+    }
+}
+
+impl QueueTable {
+    /// Indexes up to `slots` more slots. True if the index is complete.
+    pub(crate) fn index_scan_order(&mut self, slots: usize) -> bool {
+        if !self.scan_order.is_complete {
+            let from = self.scan_order.indexed_slots;
+            let end = (from + slots).min(self.slots());
+            for slot in from..end {
+                let entry = self.slot(slot).map(|(id, _)| (scan_place(self.name(id)), id));
+                self.scan_order.queues.extend(entry);
+            }
+            (self.scan_order.indexed_slots, self.scan_order.is_complete) = (end, end == self.slots());
+        }
+        self.scan_order.is_complete
+    }
+
+    pub(crate) fn forget_scan_order(&mut self) {
+        self.scan_order = ScanOrder::default();
+    }
+
+    /// The queues behind a place. The index must be complete.
+    pub(crate) fn in_scan_order(&self, after: u64) -> impl Iterator<Item = QueueId> {
+        let behind = (Bound::Excluded((after, QueueId::NONE)), Bound::Unbounded);
+        self.scan_order.queues.range(behind).map(|(_, id)| *id)
+    }
+}
+
+/// Where a queue stands in the order of scans; not at either end.
+pub(crate) fn scan_place(name: &[u8]) -> u64 {
+    fold(0, name).clamp(1, u64::MAX - 1)
+}

@@ -1,0 +1,134 @@
+//! Commands over many queues look at a bounded number of them in each step.
+
+use crate::bus::NodesConf;
+use crate::engine::api::effect::{Effect, Effects};
+use crate::engine::api::input::{ClientId, Input};
+use crate::engine::api::reply::{GlobalAbout, Reply};
+use crate::engine::api::request::{AddJob, GetByPattern, Global, Replication, Request, Wait, With};
+use crate::engine::api::settings::EngineSettings;
+use crate::engine::{Engine, Seed};
+use crate::types::{BodyArg, Extras, Millis, NodeId, Span32, UnixMillis};
+
+const QUEUES: usize = 10_000;
+
+struct Node {
+    engine: Engine,
+    now: UnixMillis,
+    out: Effects,
+}
+
+impl Node {
+    /// One job in each of the queues `news.0`, `news.1`, …, the oldest first.
+    fn with_queues() -> Node {
+        let (now, nodes) =
+            (UnixMillis(1_800_000_000_000), NodesConf::alone(NodeId::from_bytes([1; 20]), 7711));
+        let engine = Engine::new(EngineSettings::default(), &nodes, Seed([1; 32]), now);
+        let mut node = Node { engine, now, out: Effects::new() };
+        (0..QUEUES).for_each(|number| node.add(&format!("news.{number}")));
+        node
+    }
+
+    fn add(&mut self, queue: &str) {
+        let job = AddJob {
+            queue: queue.as_bytes(),
+            body: BodyArg::Owned(Vec::new()),
+            timeout: Millis(0),
+            replicate: None,
+            ttl: None,
+            retry: Some(Span32::ZERO),
+            delay: Span32::ZERO,
+            at: None,
+            maxlen: None,
+            replication: Replication::Sync,
+            extras: Extras::NONE,
+        };
+        self.ask(Request::AddJob(job));
+    }
+
+    /// Runs a request until its reply. Returns the most slots of the queue table that one step looked at.
+    fn ask(&mut self, request: Request<'_>) -> usize {
+        self.out.clear();
+        self.visits();
+        self.engine.step(self.now, Input::Request { client: ClientId(1), request }, &mut self.out);
+        let mut most = self.visits();
+        while self.engine.is_blocked(ClientId(1)) {
+            self.advance();
+            most = most.max(self.visits());
+        }
+        most
+    }
+
+    fn advance(&mut self) {
+        self.now = self.now.max(self.engine.next_deadline().expect("something is due"));
+        self.engine.advance(self.now, &mut self.out);
+    }
+
+    fn visits(&self) -> usize {
+        self.engine.store.queues.slots_visited.take()
+    }
+
+    fn queue_len(&self, name: &str) -> u64 {
+        self.engine.queue_facts(name.as_bytes()).map_or(0, |queue| queue.len)
+    }
+}
+
+fn fetch(count: u64, wait: Wait) -> Request<'static> {
+    Request::GetByPattern(
+        GetByPattern { pattern: b"news.*", count, wait, with: With::default(), lease: None }.into(),
+    )
+}
+
+#[test]
+fn a_pattern_is_indexed_in_pieces_and_then_needs_no_scan() {
+    let mut node = Node::with_queues();
+    let unindexed = node.engine.memory_use().queues;
+    assert!(node.ask(fetch(2, Wait::Moment)) <= 4096);
+    assert_eq!(["news.0", "news.1", "news.2"].map(|name| node.queue_len(name)), [0, 0, 1]);
+    assert_eq!(node.ask(fetch(1, Wait::Moment)), 0);
+    assert_eq!(["news.2", "news.3"].map(|name| node.queue_len(name)), [0, 1]);
+
+    node.ask(fetch(QUEUES as u64, Wait::Moment));
+    assert_eq!(node.ask(fetch(1, Wait::For(Millis(10_000)))), 0, "an idle worker scans nothing");
+    assert_eq!(node.engine.audit(), Ok(()));
+
+    let (indexed, until) = (node.engine.memory_use().queues, node.now + Millis(61_000));
+    while node.engine.next_deadline().is_some_and(|at| at <= until) {
+        node.advance();
+    }
+    assert!(indexed > unindexed && node.engine.memory_use().queues <= unindexed, "the index is dropped");
+}
+
+#[test]
+fn a_pattern_in_a_transaction_is_answered_at_once() {
+    let mut node = Node::with_queues();
+    node.engine.step(
+        node.now,
+        Input::Request { client: ClientId(1), request: fetch(1, Wait::No) },
+        &mut node.out,
+    );
+    assert_eq!((node.engine.blocked_count(), node.queue_len("news.0")), (0, 0));
+}
+
+#[test]
+fn a_global_scan_looks_at_each_queue_once() {
+    let mut node = Node::with_queues();
+    let (mut cursor, mut names) = (0, Vec::new());
+    loop {
+        let visits = node.ask(Request::Global(Global::Scan { cursor, count: 1000 }));
+        assert!(visits <= if cursor == 0 { 4096 } else { 0 }, "{visits}");
+        let Some(Effect::Reply { reply: Reply::Global(page), .. }) = node.out.iter().last() else {
+            panic!("no page")
+        };
+        names.extend(
+            page.queues.iter().map(|queue| queue.name.clone()).filter(|name| name.starts_with(b"news")),
+        );
+        let GlobalAbout::Scan { cursor: next @ 1.. } = page.about else { break };
+        cursor = next;
+        node.add(&format!("late.{cursor}"));
+    }
+    let seen = names.len();
+    names.sort_unstable();
+    names.dedup();
+    assert_eq!((seen, names.len()), (QUEUES, QUEUES));
+    assert_eq!(node.engine.store.queues.in_scan_order(0).count(), node.engine.queue_count());
+}
