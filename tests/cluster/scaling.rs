@@ -205,7 +205,7 @@ fn messages_in_a_minute(net: &mut Net, kind: &str) -> usize {
 }
 
 #[test]
-fn workers_behind_a_rate_limit_cause_few_messages() {
+fn workers_behind_a_rate_limit_cause_few_messages_and_wake_ups() {
     const QUEUES: usize = 30;
     let mut net = Net::cluster(3);
     net.say(0, "QCONF SET slow.* rate 1/h");
@@ -218,6 +218,12 @@ fn workers_behind_a_rate_limit_cause_few_messages() {
     net.run(Millis(60_000));
     let messages = messages_in_a_minute(&mut net, "MATCH");
     assert!((1..=10 * QUEUES).contains(&messages), "{messages}");
+    let mut turns = 0;
+    net.run_until(Millis(5000), |_| {
+        turns += 1;
+        false
+    });
+    assert!(turns <= 200, "{turns} turns in five seconds");
     net.say(0, "QCONF SET slow.* rate 100/s");
     net.run(Millis(100));
     assert!(workers.into_iter().all(|worker| net.answer(0, worker).is_some()));

@@ -276,8 +276,8 @@ impl Demand {
         let next = if self.asked > 0 || self.offered > 0 {
             Some(self.next_repeat())
         } else {
-            // Its worker may not come.
-            (stand.jobs > 0).then(|| now + TURN)
+            // Its worker may not come. One that waits behind a limit is there, and its departure is signalled.
+            (stand.jobs > 0 && stand.waiting == 0).then(|| now + TURN)
         };
         // Nor may one come back that has left.
         let over = self.left_at.map(|at| at + self.patience());
