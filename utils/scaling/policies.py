@@ -13,8 +13,8 @@ def _bind(run: Run, *condition: str) -> None:
 @scenario(n=2_000)
 def change(run: Run) -> None:
     """Pipelined changes beside N values."""
-    fields = ("retry", 5, "ttl", 60, "keep", 1, "aging", 1, "max-length", 9)
-    fields += ("dead-ttl", 9, "in-flight", 9, "max-deliveries", 9, "replicate", 1, "working-limit", 9)
+    names = "retry ttl keep aging max-length dead-ttl in-flight max-deliveries replicate working-limit"
+    fields = [word for name in names.split() for word in (name, "1")]
     run.client.pipeline(("QCONF", "SET", f"old.{number}", *fields) for number in range(run.n // 10))
     run.client.call("CLUSTER", "SAVECONFIG")
     for command in (
