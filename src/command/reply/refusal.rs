@@ -68,7 +68,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::PoliciesFull => POLICIES_FULL,
         Refusal::TopicAtMostOnce => "ERR Jobs of a topic are delivered at least once; leave RETRY 0 away",
         Refusal::TooManyBindings => {
-            "ERR There is no room for the bindings: those of one topic may take 1 MB, or 80 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND"
+            "ERR There is no room for the bindings: those of one topic may take 1 MB, or 16 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND"
         }
         Refusal::Leaving => "LEAVING This node is leaving the cluster, please connect to a different one",
         Refusal::UnknownJob => "NOJOB Job not known in the context of this node.",

@@ -69,7 +69,7 @@ pub(super) fn add_targets(
         }
     }
     // A node of an earlier release may have joined since the bindings were made.
-    if targets.len() + ttls.len() > store.max_binding_bytes() / 4 * 9 && origin.obeys_limits() {
+    if !store.can_all_read_targets(targets.len() + ttls.len()) && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);
     }
     job.extras.set(TARGETS, &targets);

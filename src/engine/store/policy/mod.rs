@@ -28,9 +28,6 @@ const STORED_EVERY: Millis = Millis(1000);
 /// The same if nothing has changed but the last runs of schedules. After a crash of all nodes their jobs are found by their keys.
 const RUNS_STORED_EVERY: Millis = Millis(10_000);
 
-/// Most bytes of a topic's bindings while a member reads no extras beyond 256 KiB. A job may list each queue twice.
-const MAX_TARGETS_OF_EARLIER_RELEASES: usize = 80 * 1024;
-
 /// How often old deletions are looked for.
 const TIDY_EVERY: Millis = Millis(3_600_000);
 
@@ -85,10 +82,18 @@ impl Store {
         id.map_or_else(|| self.queues.policies.told(name), |id| self.queues.policy(id))
     }
 
-    /// The limit on the bindings of one topic, which every member must be able to read in a job.
+    /// The limit on the bindings of one topic. Earlier releases keep theirs: they parse all bindings at each change.
     pub(crate) fn max_binding_bytes(&self) -> usize {
-        let are_all_able = self.nodes.those_known_without(Features::LARGE_POLICIES).is_empty();
-        if are_all_able { MAX_TARGETS } else { MAX_TARGETS_OF_EARLIER_RELEASES }
+        if self.has_earlier_releases() { 16 * 1024 } else { MAX_TARGETS }
+    }
+
+    /// Whether every member can read a job whose lists of bound queues take so many bytes, beside its other extras.
+    pub(crate) fn can_all_read_targets(&self, bytes: usize) -> bool {
+        bytes <= 180 * 1024 || (bytes <= 3 * MAX_TARGETS && !self.has_earlier_releases())
+    }
+
+    fn has_earlier_releases(&self) -> bool {
+        !self.nodes.those_known_without(Features::LARGE_POLICIES).is_empty()
     }
 
     /// Takes up what the last run has stored.
