@@ -1,6 +1,6 @@
 //! Messages that were added after [`Message`] was released, and with it closed to new variants.
 //!
-//! Each concerns one job, and travels as the single row of a KEPT message with the request ID 0, which no request has. Only
+//! Each concerns one job, and travels as a row of a KEPT message with the request ID 0, which no request has. Only
 //! peers that announce [`Features::EXTENSIONS`](super::Features::EXTENSIONS) get them. A peer skips kinds that it does not know.
 //!
 //! | offset | size | field                                |
@@ -52,6 +52,35 @@ pub(crate) enum Extension<'a> {
     PermitsExhausted(Cow<'a, [u8]>),
     /// The sender has stored the tombstones of policies up to this time, which have this digest. The job's ID is zero.
     DeletionsStored { until: HybridClock, digest: u64 },
+    /// The sender is alive. Precedes claims and releases in their message. The job's ID is zero.
+    Keepalive(Keepalive),
+    /// The job waits at the sender, which sees to it until it sends a release.
+    Claim { is_queued: bool },
+    /// The sender releases its claim.
+    Unclaim,
+}
+
+/// What two nodes tell each other while one of them relies on the other's claims.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Keepalive {
+    /// How many releases the sender has issued to the receiver before, counted from a random start.
+    pub(crate) version: u32,
+    /// The sender relies on the receiver, and bears so long a silence; at most 65 seconds.
+    pub(crate) timeout: Option<Millis>,
+    /// The sender has heard the receiver within the receiver's timeout.
+    pub(crate) confirms: bool,
+}
+
+impl Keepalive {
+    fn to_number(self) -> u64 {
+        let timeout = self.timeout.map_or(0, |timeout| timeout.0.min(0xffff));
+        u64::from(self.version) | timeout << 32 | u64::from(self.confirms) << 48
+    }
+
+    fn from_number(number: u64) -> Keepalive {
+        let timeout = Some(Millis(number >> 32 & 0xffff)).filter(|timeout| timeout.0 > 0);
+        Keepalive { version: number as u32, timeout, confirms: number >> 48 & 1 == 1 }
+    }
 }
 
 const DIGEST: Tag = Tag(1000);
@@ -62,6 +91,25 @@ const LONGEST_SPAN: u64 = 1 << 50;
 impl<'a> Extension<'a> {
     /// The message that carries this extension.
     pub(crate) fn to_message(&self, job: JobId) -> Message<'static> {
+        // `whole` marks a confirmation, which must wait for the sender's disk.
+        let whole = matches!(
+            self,
+            Extension::OutcomeStored { .. }
+                | Extension::Forwarded { .. }
+                | Extension::DeletionsStored { .. }
+                | Extension::Release { .. }
+                | Extension::Released
+        );
+        Message::Kept { question: 0, whole, jobs: vec![(job, self.to_row())] }
+    }
+
+    /// One message for several extensions, none of which is a confirmation. They arrive together or not at all.
+    pub(crate) fn message_of(rows: &[(JobId, Extension<'_>)]) -> Message<'static> {
+        let jobs = rows.iter().map(|(job, extension)| (*job, extension.to_row())).collect();
+        Message::Kept { question: 0, whole: false, jobs }
+    }
+
+    fn to_row(&self) -> Vec<u8> {
         let made;
         let (kind, number, extras) = match self {
             Extension::Failures(extras) => (1, 0, extras),
@@ -102,18 +150,11 @@ impl<'a> Extension<'a> {
                 made = Extras::NONE.with(ENDED_IN, queue);
                 (8, 0, &made)
             }
+            Extension::Keepalive(keepalive) => (10, keepalive.to_number(), &Extras::NONE),
+            Extension::Claim { is_queued } => (11, u64::from(*is_queued), &Extras::NONE),
+            Extension::Unclaim => (12, 0, &Extras::NONE),
         };
-        let row = [&[kind][..], &number.to_le_bytes(), extras.bytes()].concat();
-        // `whole` marks a confirmation, which must wait for the sender's disk.
-        let whole = matches!(
-            self,
-            Extension::OutcomeStored { .. }
-                | Extension::Forwarded { .. }
-                | Extension::DeletionsStored { .. }
-                | Extension::Release { .. }
-                | Extension::Released
-        );
-        Message::Kept { question: 0, whole, jobs: vec![(job, row)] }
+        [&[kind][..], &number.to_le_bytes(), extras.bytes()].concat()
     }
 
     /// Reads the row of a carrying message. `None` if it is malformed, or of a later version.
@@ -134,6 +175,9 @@ impl<'a> Extension<'a> {
             7 => Extension::Forwarded { request: number, result: extras },
             8 => Extension::PermitsExhausted(extras.get(ENDED_IN)?.to_vec().into()),
             9 => Extension::InTransit,
+            10 => Extension::Keepalive(Keepalive::from_number(number)),
+            11 => Extension::Claim { is_queued: number != 0 },
+            12 => Extension::Unclaim,
             20 => Extension::Probe { follows_policies: number != 0 },
             21 => Extension::ProbeReply { follows_policies: number & 1 != 0, reached: (number >> 1) as u32 },
             22 => Extension::Release { delay: span },
@@ -174,6 +218,10 @@ mod tests {
             Extension::Forwarded { request: 7, result: Extras::NONE },
             Extension::PermitsExhausted(b"q".into()),
             Extension::DeletionsStored { until: HybridClock(u64::MAX >> 1), digest: 7 },
+            Extension::Keepalive(Keepalive { version: u32::MAX, timeout: None, confirms: true }),
+            Extension::Keepalive(Keepalive { version: 1, timeout: Some(Millis(60_000)), confirms: false }),
+            Extension::Claim { is_queued: true },
+            Extension::Unclaim,
         ] {
             let Message::Kept { question: 0, jobs, .. } = extension.to_message(JobId::from_bytes([1; 24]))
             else {

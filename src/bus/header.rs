@@ -92,10 +92,12 @@ impl Features {
     pub const KEYS: Features = Features(128);
     /// Understands the messages that travel inside KEPT: failures, long leases, end reasons, outcomes and forwarded commands.
     pub const EXTENSIONS: Features = Features(1024);
+    /// Exchanges claims and keepalives, so that waiting jobs need no timers.
+    pub(crate) const CLAIMS: Features = Features(2048);
     /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.
     pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
     /// What this version announces in any case.
-    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 1 << 16);
+    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 2048 | 1 << 16);
     /// All that this version knows.
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 

@@ -47,7 +47,7 @@ pub(crate) use cluster_mark::{EXCLUSIVE_NAME_PREFIX, cluster_name_file};
 pub use contest::compare_for_job;
 pub use decode::{Messages, decode};
 pub use error::{BatchFault, BusError};
-pub(crate) use extension::Extension;
+pub(crate) use extension::{Extension, Keepalive};
 pub use frame::{FrameReader, MAX_FRAME_LEN};
 pub use header::{Features, Header};
 pub(crate) use instance::{InstanceId, restored_file};

@@ -29,7 +29,6 @@ fn a_job_that_waits_is_queued_at_one_node_however_long() {
         assert_eq!(net.states(&job), ["queued", "active", "active"]);
     }
     assert_eq!(net.show(0, &job, "additional-deliveries"), Some("0".to_owned()));
-    assert!(net.delivered["WILLQUEUE"] > 10);
 }
 
 #[test]

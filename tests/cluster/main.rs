@@ -10,6 +10,7 @@ mod chance;
 mod acks;
 mod arbitration;
 mod away;
+mod backlog;
 mod batches;
 mod combined;
 mod copies;

@@ -149,6 +149,11 @@ impl Cluster {
         }
     }
 
+    /// These members are heard more often than random pings would ask them.
+    pub(in crate::engine) fn spare_random_pings(&mut self, nodes: NodeSet) {
+        self.spared = nodes;
+    }
+
     /// One node a second, so that even long before the timeout something is known of each.
     fn ping_somebody(&mut self, turn: &mut Turn<'_>) {
         let total = self.known();
@@ -156,7 +161,7 @@ impl Cluster {
         for _ in 0..PING_DRAWS {
             let Some(node) = self.nth_member(turn.chance.next_u64() % total) else { continue };
             let row = &self.table[node];
-            if row.link_up().is_none() || row.ping_sent.is_some() {
+            if row.link_up().is_none() || row.ping_sent.is_some() || self.spared.contains(node) {
                 continue;
             }
             let pong = |node: NodeIndex| self.table[node].pong_received;

@@ -82,6 +82,8 @@ pub(in crate::engine) struct Cluster {
     /// When links and failures are looked at next, if there are others.
     tick_at: UnixMillis,
     random_ping_at: UnixMillis,
+    /// Members that get no random pings.
+    spared: NodeSet,
     next_link: u64,
     /// Whether the stored table is out of date.
     unsaved: bool,
@@ -144,6 +146,7 @@ impl Cluster {
             refused: false,
             tick_at: now,
             random_ping_at: now,
+            spared: NodeSet::EMPTY,
             next_link: 1,
             unsaved: false,
             complaints: Complaints::default(),

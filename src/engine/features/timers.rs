@@ -2,7 +2,7 @@
 
 use super::topics::fan_out;
 use super::{dead_letter, retry};
-use crate::bus::Notice;
+use crate::bus::{Counts, Notice};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::states::JobState;
@@ -34,7 +34,7 @@ impl Resumption {
 impl Resumption {
     /// A pause may have ended, or a failure of the disk.
     pub(crate) fn look_for_suspended_jobs(&mut self, store: &mut Store, out: &mut Effects) {
-        if store.count_in(Phase::Suspended) > 0 {
+        if store.count_in(Phase::Suspended) > 0 || store.claims.any_awaits_resumption() {
             self.scan = JobScan::START;
             store.rt.work_by(store.rt.now);
             self.resume_suspended_jobs(store, out);
@@ -46,14 +46,21 @@ impl Resumption {
             return;
         }
         let (slots, mut scan) = (store.scan_slots.take(), self.scan);
-        let found = scan.next(&store.jobs, slots, RESUMED_AT_ONCE, |job| {
+        let mut found = Vec::new();
+        scan.visit(&store.jobs, slots, |index, job| {
             let is_held =
                 || if job.is_at_most_once() { store.disk_fails } else { store.policy(job.queue).pause.input };
-            job.phase == Phase::Suspended && !is_held()
+            if (job.phase == Phase::Suspended || store.claims.awaits_resumption(index)) && !is_held() {
+                found.push(index);
+            }
+            found.len() < RESUMED_AT_ONCE
         });
         self.scan = scan;
         for index in found {
-            store.queue(index, Cause::Released, out);
+            store.end_awaiting_resumption(index);
+            if store.jobs[index].phase == Phase::Suspended {
+                store.queue(index, Cause::Released, out);
+            }
         }
     }
 }
@@ -67,15 +74,29 @@ pub(crate) fn on_timer(store: &mut Store, replicator: &mut Replicator, index: Jo
     match job.state() {
         JobState::WaitReplication => replicator.go_on_copying(store, index, out),
         JobState::Active if store.is_purged(job) => replicator.end_purged(store, index, out),
+        JobState::Active if replicator.has_live_primary(store, index) => return store.make_dormant(index),
+        JobState::Active if is_kept_out_by_pause(store, index) => return store.await_resumption(index),
         JobState::Active => on_active_timer(store, replicator, index, out),
-        // It is looked at in vain: only the end of its life matters.
-        JobState::Queued => return store.wake_in_time(index),
+        JobState::Queued => return store.claim_in_time(index),
         JobState::Acked => ack::on_acked_timer(store, index, out),
     }
     // It may be gone now, and another job may have its slot. Queueing sees to the wheel itself.
-    if store.jobs.get(index).is_some_and(|job| job.phase != Phase::Queued) {
-        store.wake_in_time(index);
+    match store.jobs.get(index) {
+        Some(job) if job.phase != Phase::Queued => store.wake_in_time(index),
+        Some(job) if job.is_shared() => store.claim_in_time(index),
+        _ => {}
     }
+}
+
+/// Whether the job is a replica that is due, and whose queue is paused for input.
+fn is_kept_out_by_pause(store: &Store, index: JobIndex) -> bool {
+    let job = &store.jobs[index];
+    job.phase == Phase::Standby
+        && job.requeue_at <= store.rt.now
+        && job.is_shared()
+        && !job.is_at_most_once()
+        && !store.claims.is_restored(index)
+        && store.policy(job.queue).pause.input
 }
 
 /// A job's life is over. Everybody finds out alone; only a producer that waits must be told.
@@ -115,14 +136,17 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
         return;
     }
     let (phase, is_at_most_once) = (job.phase, job.is_at_most_once());
+    // It was admitted before the restart, so a pause of its queue does not keep it out.
+    let is_restored = phase == Phase::Standby && store.claims.is_restored(index);
     let (is_paused, is_topic) = {
         let policy = store.policy(store.jobs[index].queue);
-        (policy.pause.input && !is_at_most_once, policy.is_topic())
+        (policy.pause.input && !is_at_most_once && !is_restored, policy.is_topic())
     };
     let cause = match phase {
         Phase::Leased if !is_at_most_once => return retry::lease_ran_out(store, replicator, index, out),
         Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(store, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
+        Phase::Standby if is_restored => Cause::Released,
         // It is another holder's turn, who may have the job in its queue.
         Phase::Standby if is_paused => return store.set_due(index, Due::Elsewhere),
         Phase::Standby
@@ -146,5 +170,8 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
     // A parked job gets its next time from its feature. One that was delivered once must not be looked at for ever.
     if !store.queue(index, cause, out) || phase.is_parked() {
         store.set_due(index, Due::Never);
+    } else if phase == Phase::Delayed && store.claims.set_restored(index, false) {
+        // The other holders expected this earlier, and may have asked in vain a moment ago.
+        store.tell_that_queued(index, Counts::NONE, out);
     }
 }

@@ -1,7 +1,7 @@
 //! What the holders of a job say to each other about queueing it: WILLQUEUE, QUEUED, WORKING and ENQUEUE, so that
 //! it is in one queue or with one worker at a time (docs/internals/protocol/jobs.md, "Who queues a job").
 //!
-//! There is no agreement on it, only good manners: half a second before a holder queues a job it says so; the one that
+//! There is no consensus on it: half a second before a holder queues a job it says so; the one that
 //! has the job in its queue, or whose worker has it, answers, and all others wait another retry period. If two have
 //! queued it, the comparison decides. A fault can break each of these; then the job is delivered once more.
 
@@ -17,7 +17,7 @@ use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::lifecycle::due::{Due, is_in_transit, pause_left};
+use crate::engine::store::lifecycle::due::{Due, SHORT_WARNING_TIME, is_in_transit, pause_left};
 use crate::engine::store::phase::Phase;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
 
@@ -33,6 +33,7 @@ pub(crate) fn will_queue(store: &mut Store, sender: NodeIndex, id: JobId, out: &
         JobState::Queued => {
             // To all: the other holders are about to ask too.
             store.tell_that_queued(index, Counts::NONE, out);
+            store.claim_for(NodeSet::only(sender), index);
         }
         JobState::Active => {
             // The lease of a worker of this node lasts.
@@ -43,6 +44,12 @@ pub(crate) fn will_queue(store: &mut Store, sender: NodeIndex, id: JobId, out: &
                 store.send_extension(NodeSet::only(sender), id, &Extension::InTransit, out);
             } else if job.phase == Phase::Suspended {
                 store.tell(sender, id, Notice::Working, out);
+                store.claim_for(NodeSet::only(sender), index);
+            } else if job.phase == Phase::Standby && store.claims.is_restored(index) {
+                // This node gets ahead of the sender, since here the job returns without counting as a delivery.
+                if job.requeue_at > now + SHORT_WARNING_TIME {
+                    store.set_due(index, Due::Reclaimed);
+                }
             } else if let Some(pause) = pause_left(job, now) {
                 store.tell_that_held_to(NodeSet::only(sender), index, pause, Counts::NONE, out);
             } else if job.phase.is_held() && !store.nodes.those_with_backoff().contains(sender) {
@@ -69,6 +76,7 @@ pub(crate) fn queued_message(
         return;
     }
     note_holder(store, index, sender);
+    store.claims.set_restored(index, false);
     match store.jobs[index].state() {
         JobState::Acked => return ack::tell_of_ack(store, sender, index, out),
         // It only says that it has queued the job some time ago, and did not hear that a worker here has it.
@@ -90,7 +98,11 @@ pub(crate) fn queued_message(
     if job.state() == JobState::Active {
         // Whatever lease this node knew of is over if the job has been queued again.
         let is_again = counts != Counts::NONE && !job.is_at_most_once();
-        if job.phase.is_parked() {
+        let phase = job.phase;
+        if phase != Phase::Standby {
+            store.mark_changed(index, Change::Standing);
+        }
+        if phase.is_parked() {
             store.is_queued_elsewhere(index);
         }
         store.set_due(index, if is_again { Due::Restarted } else { Due::Elsewhere });
@@ -113,6 +125,7 @@ pub(crate) fn held_back_message(
     out: &mut Effects,
 ) {
     if let Some(index) = leave_to(store, sender, id, Due::HeldElsewhere(pause), out) {
+        store.mark_changed(index, Change::Standing);
         count(store, index, Counts::NONE, Some(totals));
     }
 }
@@ -135,6 +148,7 @@ fn leave_to(
         JobState::Active | JobState::Queued => {
             store.take_out_of_queue(index);
             note_holder(store, index, sender);
+            store.claims.set_restored(index, false);
             if store.jobs[index].phase.is_parked() {
                 store.is_queued_elsewhere(index);
             }
@@ -205,7 +219,6 @@ fn keeps_against(store: &Store, sender: NodeIndex, id: JobId) -> bool {
 /// Counts what another holder counted. Counters only grow, so the greater value is the right one; peers that
 /// cannot tell theirs say what to add.
 fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
-    store.mark_changed(index, Change::Standing);
     let job = &mut store.jobs[index];
     let before = (job.nacks, job.additional_deliveries);
     match totals {
@@ -219,6 +232,7 @@ fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Tota
         }
     }
     if before != (job.nacks, job.additional_deliveries) {
+        store.mark_changed(index, Change::Standing);
         store.clear_progress(index);
     }
 }

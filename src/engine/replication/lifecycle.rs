@@ -2,6 +2,7 @@
 
 use super::Replicator;
 use super::batch_parts::BatchParts;
+use super::keepalive::Keepalives;
 use super::outcome_transfer::OutcomeTransfer;
 use super::release::Releases;
 use super::repair::RepairScan;
@@ -30,6 +31,7 @@ impl Replicator {
                 self.drain.forget_node(node);
                 self.releases.forget_node(node);
                 self.recovery.forget_node(node);
+                self.keepalives.forget_node(store, node);
                 self.peer_is_forgotten(store, node);
                 // Its row may be given to another node, so the offers begin anew.
                 if store.nodes.is_leaving() {
@@ -48,6 +50,7 @@ impl Replicator {
                 self.batch_parts = BatchParts::default();
                 self.releases = Releases::default();
                 self.repair.clear_jobs();
+                self.keepalives = Keepalives::default();
                 self.places = Places::default();
             }
             Lifecycle::Restored
@@ -73,11 +76,13 @@ impl Replicator {
             self.places.next_deadline(),
             self.releases.next_deadline(),
             self.batch_parts.next_deadline(),
+            self.keepalives.next_deadline(store),
         ];
         times.into_iter().flatten().min()
     }
 
     pub(crate) fn do_replication_work(&mut self, store: &mut Store, out: &mut Effects) {
+        self.keepalives.work(store, out);
         self.continue_repair(store, out);
         self.continue_drain(store, out);
         self.ask_for_clocks(store, out);

@@ -11,6 +11,7 @@ pub(crate) mod copy;
 pub(crate) mod create;
 pub(crate) mod drain;
 pub(crate) mod handoff;
+pub(crate) mod keepalive;
 pub(crate) mod lifecycle;
 pub(crate) mod offers;
 pub(crate) mod outcome;
@@ -28,6 +29,7 @@ use crate::types::UnixMillis;
 use batch::Batches;
 use batch_parts::BatchParts;
 use drain::Drain;
+use keepalive::Keepalives;
 use outcome_transfer::OutcomeTransfer;
 use pending::Pending;
 use recovery::Recovery;
@@ -44,6 +46,7 @@ pub(crate) struct Replicator {
     places: Places,
     repair: RepairScan,
     recovery: Recovery,
+    keepalives: Keepalives,
     drain: Drain,
     outcome_transfer: OutcomeTransfer,
     /// Until when replicas do not double as offers.
@@ -60,6 +63,7 @@ impl Replicator {
             places: Places::default(),
             repair: RepairScan::default(),
             recovery: Recovery::default(),
+            keepalives: Keepalives::default(),
             drain: Drain::default(),
             outcome_transfer: OutcomeTransfer::default(),
             offers_paused_until: UnixMillis(0),

@@ -186,6 +186,13 @@ impl Engine {
             Some(Extension::Progress { earlier_attempts, text }) => {
                 self.store.progress_message(job, earlier_attempts, &text)
             }
+            Some(Extension::Keepalive(keepalive)) => {
+                self.replicator.keepalive_message(&mut self.store, sender, keepalive)
+            }
+            Some(Extension::Claim { is_queued }) => {
+                self.replicator.claim_message(&mut self.store, sender, job, is_queued, out)
+            }
+            Some(Extension::Unclaim) => self.replicator.unclaim_message(&mut self.store, sender, job),
             Some(Extension::Ended(why)) => self.store.note_end_reason(&job, why),
             Some(Extension::Outcome { left, extras }) => {
                 outcome_transfer::outcome_offered(&mut self.store, sender, job, left, &extras, out)

@@ -15,6 +15,7 @@ impl Store {
         self.outcomes.audit()?;
         self.wheel.audit(&self.jobs)?;
         self.nodes.audit()?;
+        self.audit_claims()?;
 
         self.audit_tenants()?;
         let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
@@ -58,7 +59,7 @@ impl Store {
 
     fn audit_job(&self, index: JobIndex) -> Result<(), String> {
         let job = &self.jobs[index];
-        let must_wake = next_awake(job);
+        let must_wake = if self.may_be_dormant(index) { job.expires_at } else { next_awake(job) };
         // What should have been done already is done at once.
         if job.awake_at > must_wake.max(self.rt.now) {
             return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at));

@@ -4,6 +4,7 @@
 //! below it, so that the layers above take one argument for all three.
 
 pub(crate) mod audit;
+pub(crate) mod claims;
 pub(crate) mod coordinators;
 pub(crate) mod derived;
 pub(crate) mod details;
@@ -38,6 +39,7 @@ use crate::engine::runtime::Runtime;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
 use crate::types::{Ctime, Ended, UnixMillis};
+use claims::Claims;
 use coordinators::Coordinators;
 use holders::NodeReferences;
 use job_scan::ScanSlots;
@@ -72,6 +74,7 @@ pub(crate) struct Store {
     pub(crate) cancelled: RecentlyRemoved,
     /// Jobs of which this node has recently refused a copy.
     pub(crate) refused_copies: RecentlyRemoved,
+    pub(crate) claims: Claims,
     pub(crate) coordinators: Coordinators,
     pub(crate) references: NodeReferences,
     pub(crate) group_clock: LogicalClock,
@@ -107,6 +110,7 @@ impl Store {
             recently_removed: RecentlyRemoved::new(seed),
             cancelled: RecentlyRemoved::for_workers(seed),
             refused_copies: RecentlyRemoved::new(seed),
+            claims: Claims::default(),
             coordinators: Coordinators::default(),
             references: NodeReferences::default(),
             group_clock: LogicalClock::default(),

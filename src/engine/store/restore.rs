@@ -6,7 +6,8 @@
 //! * a job of which this node holds the only copy, and which was queued and not delivered, is queued again at once; so is
 //!   one that may be delivered only once, since it is queued at one node at a time;
 //! * other holders may have queued or delivered the others meanwhile. A job that was queued here waits three seconds, in
-//!   which the other holders are warned and may object, and is then queued. One that a worker had waits until its lease ends;
+//!   which the other holders are warned and may object, and is then queued without counting as a delivery. One that a worker
+//!   had waits until its lease ends. Those that are due then are paced, oldest first, since each costs messages;
 //! * files of RC1 do not say whether a queued job was delivered, so it waits for its whole retry period;
 //! * after a controlled restart (`aof-enqueue-jobs-once`) everything that was queued is.
 //!
@@ -52,6 +53,9 @@ impl Restoring {
 /// How long after a start a job with other holders is queued at the earliest: links must be up by then, and the others
 /// have been warned.
 const MEETING_TIME: Millis = Millis(3000);
+
+/// How many overdue jobs with other holders fall due in each millisecond after that time.
+const OVERDUE_PER_MILLI: u64 = 100;
 
 /// Which of the jobs that were queued are queued again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,14 +230,18 @@ impl Store {
             }
             true
         });
+        let mut overdue = Vec::new();
         for index in waiting {
             let was_queued = restoring.was_queued(index);
             if was_queued && !self.jobs[index].is_at_most_once() {
                 self.restore_undelivered(index);
             }
-            let due = self.due_again(index, was_queued, restoring.reached);
-            self.resume(index, due);
+            match self.due_again(index, was_queued, restoring.reached) {
+                Some(due) => self.resume(index, due),
+                None => overdue.push((self.jobs[index].ctime, index)),
+            }
         }
+        self.pace_overdue(overdue, &restoring);
         // In their order, so that most of them go to the fast lane of their queue.
         queued.sort_unstable_by_key(|(ctime, JobIndex(slot))| (*ctime, *slot));
         for (_, index) in &queued {
@@ -247,21 +255,45 @@ impl Store {
         queued.len() as u64
     }
 
-    /// When a job that is not queued now is to be queued, or an acknowledgement collected.
-    fn due_again(&mut self, index: JobIndex, was_queued: bool, reached: UnixMillis) -> UnixMillis {
+    /// Sets the timers of jobs that are due and concern other nodes. The order of creation is the cheapest for the queues.
+    fn pace_overdue(&mut self, mut overdue: Vec<(Ctime, JobIndex)>, restoring: &Restoring) {
+        overdue.sort_unstable_by_key(|(ctime, JobIndex(slot))| (*ctime, *slot));
+        // One jitter for all keeps the order, and still separates this node from others that start with it.
+        let jitter = if overdue.is_empty() { Millis(0) } else { self.jitter() };
+        for (rank, (_, index)) in (0..).zip(overdue) {
+            let was_queued = restoring.was_queued(index);
+            let wait = match self.jobs[index].phase {
+                Phase::Ended => jitter.0,
+                _ if was_queued => MEETING_TIME.0,
+                _ => MEETING_TIME.0 + jitter.0,
+            };
+            self.resume(index, self.rt.now + Millis(wait + rank / OVERDUE_PER_MILLI));
+            let phase = self.jobs[index].phase;
+            self.claims.set_restored(index, was_queued && phase == Phase::Standby || phase == Phase::Delayed);
+        }
+    }
+
+    /// When a job that is not queued now is to be queued. `None` if it is overdue and concerns other nodes, which must have
+    /// time to object.
+    fn due_again(&mut self, index: JobIndex, was_queued: bool, reached: UnixMillis) -> Option<UnixMillis> {
+        if self.jobs[index].phase == Phase::Ended {
+            return None;
+        }
+        let due = self.due_by_record(index, was_queued, reached);
+        let job = &self.jobs[index];
+        let must_wait = job.is_shared() && job.requeue_at != JobRecord::DUE_UNKNOWN;
+        Some(due).filter(|due| !must_wait || *due > self.rt.now + MEETING_TIME)
+    }
+
+    fn due_by_record(&mut self, index: JobIndex, was_queued: bool, reached: UnixMillis) -> UnixMillis {
         let jitter = self.jitter();
         let job = &self.jobs[index];
-        if job.phase == Phase::Ended {
-            return self.rt.now + jitter;
-        }
         if job.is_at_most_once() && (was_queued || job.flags.contains(JobFlags::DELIVERED)) {
             return UnixMillis::NEVER;
         }
         if job.requeue_at != JobRecord::DUE_UNKNOWN {
-            // Other holders must have time to say that they have it.
-            let earliest = if job.is_shared() { self.rt.now + MEETING_TIME + jitter } else { self.rt.now };
             if was_queued {
-                return earliest;
+                return self.rt.now;
             }
             // A wall clock that was set back must not postpone a job: it waits no longer than when it was new.
             let born = birth(job.id, job.expires_at);
@@ -276,7 +308,7 @@ impl Store {
             };
             let latest = self.rt.now + longest;
             let due = if job.requeue_at.is_never() { job.requeue_at } else { job.requeue_at.min(latest) };
-            return due.max(earliest);
+            return due.max(self.rt.now);
         }
         // RC1 does not say, but a delay counts from the creation. Copies leave the first queueing to the creator.
         let mine = job.id.is_from(&self.nodes.me());

@@ -168,6 +168,7 @@ impl Store {
     /// Another node queues the job now. This node queues it again if it hears nothing more of it.
     fn watch_from_afar(&mut self, index: JobIndex) {
         self.jobs[index].flags.insert(JobFlags::ANNOUNCED);
+        self.claims.set_restored(index, false);
         self.set_due(index, Due::Restarted);
         self.jobs[index].flags.insert(JobFlags::HANDED_ON);
     }

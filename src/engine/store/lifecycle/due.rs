@@ -31,6 +31,8 @@ pub(crate) enum Due {
     Restarted,
     /// The same for a job that a worker of another holder has leased for so long.
     LeasedElsewhere(Millis),
+    /// The same for a replica that was dormant, and whose primary last confirmed its claim at this time.
+    Unattended(UnixMillis),
     /// The same for a copy that has just come, which its creator will queue after this delay.
     Copied(Millis),
     /// For the end of a pause after a worker has given it back. The other holders know of it, and need no warning.
@@ -39,6 +41,8 @@ pub(crate) enum Due {
     HeldElsewhere(Millis),
     /// For the job that replaces it. After this time the holders look whether that job exists.
     HandOff(Millis),
+    /// For objections, before it returns to the queue in which it was before a restart. Another holder is about to take it.
+    Reclaimed,
     /// For the end of the pause of its queue.
     Suspended,
     /// To be queued again. It left its queue without being delivered, and so much of its retry period was left.
@@ -60,6 +64,8 @@ impl Due {
             Due::Elsewhere
             | Due::Restarted
             | Due::LeasedElsewhere(_)
+            | Due::Unattended(_)
+            | Due::Reclaimed
             | Due::Copied(_)
             | Due::Dequeued(_)
             | Due::Never => Some(Phase::Standby),
@@ -94,6 +100,9 @@ const JITTER: Millis = Millis(500);
 /// Must exceed a round trip, or the warning is useless; part of the published behaviour. Jobs with
 /// a RETRY of less than twice this time are warned about at half of it.
 const WARNING_TIME: Millis = Millis(500);
+
+/// The same where a part of that time has been spent waiting already.
+pub(crate) const SHORT_WARNING_TIME: Millis = Millis(250);
 
 impl Store {
     /// Sets the due time of a job, and sees to it that the job is looked at in time.
@@ -136,6 +145,11 @@ impl Store {
             Due::Elsewhere if job.requeue_at.is_never() => job.requeue_at,
             Due::Elsewhere => (now + job.patience() + jitter).max(job.requeue_at),
             Due::Restarted => now + job.patience() + jitter,
+            Due::Unattended(since) => {
+                let after_warning = now + SHORT_WARNING_TIME + Millis(jitter.0 / 2);
+                (since + job.patience() + jitter).max(after_warning).max(job.requeue_at)
+            }
+            Due::Reclaimed => now + SHORT_WARNING_TIME,
             Due::Copied(delay) => now + delay + job.patience() + jitter,
             Due::LeasedElsewhere(lease) => (now + lease + SHORTEST_PATIENCE + jitter).max(job.requeue_at),
             Due::HeldBack(pause) | Due::HandOff(pause) => now + pause,
@@ -215,13 +229,14 @@ pub(crate) fn warning_at(job: &Job) -> UnixMillis {
     UnixMillis(job.requeue_at.0.saturating_sub(ahead))
 }
 
-/// How long until the job is queued (again), if ever. For a queued job, whose due time is not watched, the time
-/// renews itself every retry period.
+/// How long until the job is queued (again), if ever. For a queued job or a dormant replica, whose due time is not watched, the
+/// time renews itself every retry period.
 pub(crate) fn time_to_requeue(job: &Job, now: UnixMillis) -> Option<Millis> {
     if job.requeue_at.is_never() || job.phase == Phase::Ended {
         return None;
     }
-    if job.requeue_at > now || job.phase != Phase::Queued {
+    if job.requeue_at > now || !(job.phase == Phase::Queued || job.phase == Phase::Standby && job.is_shared())
+    {
         return Some(job.requeue_at.since(now));
     }
     let period = job.retry.millis().0.max(1);

@@ -104,6 +104,7 @@ impl Store {
         }
         self.release_parked(index);
         self.log_removal(index);
+        self.drop_claims(index);
         self.take_out_of_queue(index);
         self.wheel.cancel(&mut self.jobs, index);
         let job = self.jobs.remove(index);
@@ -127,6 +128,7 @@ impl Store {
         self.end_reasons.clear();
         self.outcomes.clear();
         self.wheel.clear();
+        self.claims = Default::default();
         self.jobs.clear();
         self.queues.clear();
         self.memory.forget_jobs();

@@ -57,6 +57,7 @@ impl Store {
     /// Counts that a job came back to its queue, and tells the other holders.
     fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts, out: &mut Effects) {
         self.clear_progress(index);
+        self.claims.set_restored(index, false);
         if cause != Cause::Moved
             && let Some(queue) = self.queues.queue_mut(self.jobs[index].queue)
         {
@@ -118,6 +119,7 @@ impl Store {
             return false;
         }
         let name = job.queue;
+        self.claims.set_restored(index, false);
         self.set_state(index, Phase::Standby);
         let queue = self.queues.queue_mut(name).expect("the queue of a queued job exists");
         queue.remove(&mut self.jobs, index);
