@@ -52,10 +52,44 @@ pub(super) fn verify(head: &[u8; HEADER_LEN], body: &[u8]) -> Result<(), BusErro
 /// How many bytes are taken in at once.
 const BLOCK: usize = 16;
 
+/// The degree of the polynomial, and so the number of blocks that folding leaves.
+const DEGREE: usize = 16;
+
+/// Takes in bytes. Long inputs are first folded into their last blocks, which needs no table.
+///
+/// Squaring a polynomial over GF(2) doubles its exponents. So x^16 + x^12 + x^5 + 1 also divides the same polynomial in
+/// x^128, and a block may be replaced by adding it to those 4, 11 and 16 blocks further on.
+fn update(state: u16, bytes: &[u8]) -> u16 {
+    let (groups, rest) = bytes.as_chunks::<{ DEGREE * BLOCK }>();
+    let Some((last, early)) = groups.split_last().filter(|(_, early)| !early.is_empty()) else {
+        return update_by_table(state, bytes);
+    };
+    // The state goes in as a block in front of the input.
+    let mut folded = [[0; BLOCK]; DEGREE];
+    folded[DEGREE - 1][BLOCK - 2..].copy_from_slice(&state.to_be_bytes());
+    for group in early {
+        for (at, block) in group.as_chunks::<BLOCK>().0.iter().enumerate() {
+            let behind = xor(folded[(at + DEGREE - 4) % DEGREE], folded[(at + DEGREE - 11) % DEGREE]);
+            folded[at] = xor(xor(*block, folded[at]), behind);
+        }
+    }
+    let mut remainder = [[0; BLOCK]; DEGREE];
+    for (at, block) in last.as_chunks::<BLOCK>().0.iter().enumerate() {
+        let behind = [4, 11, 16].into_iter().filter_map(|distance| folded.get(at + DEGREE - distance));
+        remainder[at] = behind.fold(*block, |sum, block| xor(sum, *block));
+    }
+    update_by_table(update_by_table(0, remainder.as_flattened()), rest)
+}
+
+#[inline(always)]
+fn xor(a: [u8; BLOCK], b: [u8; BLOCK]) -> [u8; BLOCK] {
+    std::array::from_fn(|at| a[at] ^ b[at])
+}
+
 /// Sixteen bytes at a time. One byte after the other, each waits for the state that those before it make; here only
 /// the two bytes of the state do, and all others are looked up meanwhile. As the crate has it, the state is the
 /// remainder of what was taken in, without zeros behind it, so the last two bytes of a block add themselves.
-fn update(mut state: u16, bytes: &[u8]) -> u16 {
+fn update_by_table(mut state: u16, bytes: &[u8]) -> u16 {
     let (blocks, rest) = bytes.as_chunks::<BLOCK>();
     for block in blocks {
         let mut sum = u16::from_be_bytes([block[BLOCK - 2], block[BLOCK - 1]]);
@@ -105,7 +139,7 @@ mod tests {
 
     #[test]
     fn blocks_give_the_same_sum_as_one_byte_after_the_other() {
-        let bytes: Vec<u8> = (0..1000_u32).map(|i| (i * 31 + i / 7) as u8).collect();
+        let bytes: Vec<u8> = (0..1100_u32).map(|i| (i * 31 + i / 7) as u8).collect();
         for start in [0, 1, 500] {
             for end in start..bytes.len() {
                 let bytes = &bytes[start..end];

@@ -71,6 +71,7 @@ pub use api::schedule::{
     timing::TimingError,
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
+pub(crate) use router::inbox::step_notices;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
 pub use store::restore::Requeueing;

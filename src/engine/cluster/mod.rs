@@ -384,6 +384,9 @@ impl Cluster {
     }
 
     /// Sends a message to one node. True if there was a link for it.
+    ///
+    /// Inlined, so that the message is built in its place: copying it right after it was written stalls the processor.
+    #[inline(always)]
     pub(in crate::engine) fn send(&mut self, node: NodeIndex, message: Outgoing, out: &mut Effects) -> bool {
         let Some(link) = self.table.link_up(node) else { return false };
         self.messages_sent += 1;

@@ -16,7 +16,7 @@ use crate::engine::features::topics::fan_out;
 use crate::engine::features::{fencing, joining, prepared};
 use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer};
-use crate::types::{Filter, FilterError, JobId, NodeIndex};
+use crate::types::{Filter, FilterError, JobId, NodeId, NodeIndex, UnixMillis};
 
 impl Engine {
     /// Takes in one message. What strangers say is ignored, but for the messages by which they become members.
@@ -305,6 +305,31 @@ impl Engine {
             _ => unreachable!("the caller has handled the others"),
         }
     }
+}
+
+/// Takes in consecutive notices of one frame, with the effects of as many steps.
+///
+/// Eight of the ten messages of a job with three replicas are notices, and a step of its own costs more than most of them.
+pub(crate) fn step_notices(
+    engine: &mut Engine,
+    now: UnixMillis,
+    sender: &NodeId,
+    notices: &[(JobId, Notice)],
+    out: &mut Effects,
+) {
+    engine.store.rt.now = engine.store.rt.now.max(now);
+    notices.iter().for_each(|_| engine.store.nodes.received());
+    let Some(sender) = engine.store.nodes.sender(sender) else { return };
+    // In a loop of their own, the cache misses of the lookups overlap.
+    for (job, _) in notices {
+        std::hint::black_box(engine.store.jobs.find(job).map(|index| engine.store.jobs[index].queue));
+    }
+    for &(job, notice) in notices {
+        engine.notice(sender, job, notice, out);
+        engine.settle(out);
+        engine.store.remember(out);
+    }
+    engine.store.save_changed_nodes(out);
 }
 
 /// The filter of a message. An empty text is none.

@@ -51,11 +51,13 @@ impl Blocked {
     }
 
     /// The client waits until its owner answers.
+    #[inline(always)]
     pub(crate) fn insert(&mut self, client: ClientId, what: WaitsFor) {
         self.insert_until(client, what, UnixMillis::NEVER);
     }
 
     /// The same, but the owner is told when the deadline has passed. The caller announces the deadline with `work_by`.
+    #[inline(always)]
     pub(crate) fn insert_until(&mut self, client: ClientId, what: WaitsFor, deadline: UnixMillis) {
         if let Some((_, before)) = self.clients.insert(client, (what, deadline)) {
             self.deadlines.remove(&(before, client));

@@ -16,12 +16,16 @@ const LIFETIME_FOR_WORKERS: Millis = Millis(3_600_000);
 /// How many IDs a generation takes: 100,000 jobs per second are remembered for over half a second, by which time
 /// what was sent before on a link that works has arrived.
 const CAPACITY: usize = 1 << 16;
+/// How many IDs enter the table together. Each costs a cache miss, and those of one loop overlap.
+const STAGED: usize = 16;
 
 /// IDs of jobs that are gone.
 #[derive(Debug)]
 pub(crate) struct RecentlyRemoved {
     young: HashSet<u64, FixedState>,
     old: HashSet<u64, FixedState>,
+    /// IDs of the younger generation that are not in its table yet.
+    staged: Vec<u64>,
     /// When the younger generation began.
     since: UnixMillis,
     /// How long a generation takes new IDs.
@@ -36,6 +40,7 @@ impl RecentlyRemoved {
         RecentlyRemoved {
             young: HashSet::with_hasher(hasher.clone()),
             old: HashSet::with_hasher(hasher),
+            staged: Vec::new(),
             since: UnixMillis(0),
             lifetime: LIFETIME,
             bytes: 0,
@@ -50,6 +55,7 @@ impl RecentlyRemoved {
     /// Remembers that a job is gone.
     pub(crate) fn insert(&mut self, job: JobId, now: UnixMillis) {
         if self.young.len() >= CAPACITY || now.since(self.since) >= self.lifetime {
+            self.young.extend(self.staged.drain(..));
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();
             if now.since(self.since).0 >= 2 * self.lifetime.0 {
@@ -57,14 +63,19 @@ impl RecentlyRemoved {
             }
             self.since = now;
         }
-        self.young.insert(mark(&job));
-        self.bytes = (self.young.capacity() + self.old.capacity()) * (size_of::<u64>() + 1);
+        self.staged.push(mark(&job));
+        // A small table is in the cache anyway.
+        if self.staged.len() >= STAGED || self.young.len() < STAGED * STAGED {
+            self.staged.drain(..).for_each(|mark| _ = self.young.insert(mark));
+            self.bytes = (self.young.capacity() + self.old.capacity()) * (size_of::<u64>() + 1);
+        }
     }
 
     /// Whether a job is known to be gone.
     pub(crate) fn contains(&self, job: &JobId, now: UnixMillis) -> bool {
         let (age, mark) = (now.since(self.since), mark(job));
-        let fresh = age.0 < 2 * self.lifetime.0 && self.young.contains(&mark);
+        let fresh =
+            age.0 < 2 * self.lifetime.0 && (self.young.contains(&mark) || self.staged.contains(&mark));
         fresh || (age < self.lifetime && self.old.contains(&mark))
     }
 
@@ -72,6 +83,7 @@ impl RecentlyRemoved {
     pub(crate) fn clear(&mut self) {
         let empty = HashSet::with_hasher(self.young.hasher().clone());
         (self.young, self.old, self.bytes) = (empty.clone(), empty, 0);
+        self.staged.clear();
     }
 
     /// Bytes held, as far as they count against the memory limit.

@@ -43,9 +43,9 @@ use super::server::Server;
 use super::tls::HANDSHAKE_STEPS;
 use super::tokens;
 use crate::admin::{BusFacts, BusTraffic};
-use crate::bus::{ClusterMark, InstanceId};
+use crate::bus::{ClusterMark, InstanceId, Notice};
 use crate::engine::{Input, LinkId, PeerLinkId};
-use crate::types::{Millis, UnixMillis};
+use crate::types::{JobId, Millis, UnixMillis};
 use claims::Claims;
 use link::{Link, Side};
 use members::Reach;
@@ -81,6 +81,8 @@ pub(super) struct Bus {
     unwritten: Vec<u32>,
     /// Own links that ended, which the engine must be told.
     downs: VecDeque<LinkId>,
+    /// The notices of the frame at hand that the engine has yet to get. Kept for its capacity.
+    notices: Vec<(JobId, Notice)>,
     /// Own links that are being connected, by when they must be.
     connecting: BTreeSet<(UnixMillis, u32)>,
     /// Bus listeners at which nodes may be waiting although no more readiness will be reported.
@@ -132,6 +134,7 @@ impl Bus {
             resume: Vec::new(),
             unwritten: Vec::new(),
             downs: VecDeque::new(),
+            notices: Vec::new(),
             connecting: BTreeSet::new(),
             accept_again: Vec::new(),
             input_held: 0,

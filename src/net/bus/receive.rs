@@ -7,13 +7,13 @@ use super::claims::Sender;
 use super::link::Link;
 use super::members::Reach;
 use crate::admin::{Cut, Dropped};
-use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Message, decode};
+use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Message, Notice, decode};
 use crate::config::Hostname;
-use crate::engine::{Input, Via};
+use crate::engine::{Input, Via, step_notices};
 use crate::net::client::ReadEnd;
 use crate::net::log_limit::Said;
 use crate::net::server::Server;
-use crate::types::{Millis, UnixMillis, tls_advice};
+use crate::types::{JobId, Millis, UnixMillis, tls_advice};
 
 /// How much one link may bring in one turn. More than a client's share, since a link carries what all clients of
 /// another node cause.
@@ -22,6 +22,8 @@ const BUDGET_MESSAGES: usize = 2048;
 /// Most messages that are taken of one frame. Nodes close their batches at 64 KiB, and the shortest message takes two
 /// bytes.
 const MAX_BATCH_MESSAGES: usize = 32 * 1024;
+/// Most notices that the engine takes in at once. Their jobs and effects must stay in the processor's first cache.
+const NOTICES_AT_ONCE: usize = 64;
 /// A link that uses up its share for so long without a pause is worth a line in the log.
 const BUSY: Millis = Millis(5_000);
 
@@ -161,10 +163,18 @@ impl Server {
         } else if let Some(note) = LinkNote::of(frame) {
             self.take_note(slot, note);
         }
-        let mut count = 0;
+        let (mut count, mut notices) = (0, std::mem::take(&mut self.bus.notices));
         for message in messages.take(MAX_BATCH_MESSAGES) {
             match message {
+                Ok(Message::Notice { job, notice }) => {
+                    self.bus.traffic.count_message_in();
+                    notices.push((job, notice));
+                    if notices.len() >= NOTICES_AT_ONCE {
+                        self.deliver_notices(&header, &mut notices);
+                    }
+                }
                 Ok(message) => {
+                    self.deliver_notices(&header, &mut notices);
                     self.bus.traffic.count_message_in();
                     if matches!((via, &message), (Via::Own(_), Message::Pong { .. }))
                         && !self.take_pong(slot, &header, frame)
@@ -185,7 +195,19 @@ impl Server {
                 break;
             }
         }
+        self.deliver_notices(&header, &mut notices);
+        self.bus.notices = notices;
         count
+    }
+
+    #[inline]
+    fn deliver_notices(&mut self, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
+        if !notices.is_empty() {
+            self.effects.clear();
+            step_notices(&mut self.engine, self.now, &header.sender, notices, &mut self.effects);
+            self.perform(u32::MAX);
+            notices.clear();
+        }
     }
 
     /// Records who answers on an own link; its notes came before. False if the link is closed.
