@@ -149,7 +149,7 @@ impl Store {
         if at <= self.rt.now {
             self.claim_for(job.holders(), index);
         } else if at < job.awake_at {
-            self.wheel.set(&mut self.jobs, index, at);
+            self.wake_at(index, at);
         }
     }
 
@@ -221,7 +221,7 @@ impl Store {
     pub(crate) fn make_dormant(&mut self, index: JobIndex) {
         self.release_claim(index);
         let at = self.jobs[index].expires_at;
-        self.wheel.set(&mut self.jobs, index, at);
+        self.wake_at(index, at);
     }
 
     /// The same for a replica that nobody has objected to queueing, while the input of its queue is paused.

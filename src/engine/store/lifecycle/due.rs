@@ -188,6 +188,11 @@ impl Store {
         }
     }
 
+    /// Moves the timer of a job without changing its due time. Only a dormant replica may wake after that.
+    pub(in crate::engine::store) fn wake_at(&mut self, index: JobIndex, at: UnixMillis) {
+        self.wheel.set(&mut self.jobs, index, at);
+    }
+
     /// A small random time to add to a due time; none while this node is alone, as nobody could collide.
     pub(crate) fn jitter(&mut self) -> Millis {
         if self.nodes.is_alone() {
