@@ -189,7 +189,7 @@ impl Store {
     }
 
     /// Moves the timer of a job without changing its due time. Only a dormant replica may wake after that.
-    pub(in crate::engine::store) fn wake_at(&mut self, index: JobIndex, at: UnixMillis) {
+    pub(crate) fn wake_at(&mut self, index: JobIndex, at: UnixMillis) {
         self.wheel.set(&mut self.jobs, index, at);
     }
 
