@@ -9,7 +9,7 @@ use super::bus_traffic::BusTraffic;
 use super::command_stats::CommandUse;
 use super::histogram::Histogram;
 use super::traffic::Traffic;
-use crate::types::{Ended, UnixMillis};
+use crate::types::{Ended, MemoryParts, UnixMillis};
 
 /// Everything INFO tells.
 #[derive(Clone, Debug)]
@@ -264,6 +264,15 @@ pub struct BusFacts<'a> {
 ///
 /// `default` and no name mean all sections but commandstats, `all` and `everything` mean all.
 pub fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u8]>) -> String {
+    render_with(source, None, sections)
+}
+
+/// The same with the parts of the memory.
+pub(crate) fn render_with<'a>(
+    source: &InfoSource<'_>,
+    parts: Option<&MemoryParts>,
+    sections: impl Iterator<Item = &'a [u8]>,
+) -> String {
     let mut wanted: Vec<Vec<u8>> = sections.map(<[u8]>::to_ascii_lowercase).collect();
     if wanted.is_empty() {
         wanted.push(b"default".to_vec());
@@ -277,6 +286,9 @@ pub fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u
         };
         if wanted.iter().any(includes) {
             write(source, &mut page);
+            if let Some(parts) = parts.filter(|_| name == "memory") {
+                memory_parts(parts, &mut page);
+            }
         }
     }
     page.text
@@ -351,6 +363,13 @@ fn memory(source: &InfoSource<'_>, page: &mut Page) {
     page.field("maxmemory", memory.maxmemory);
     page.field("maxmemory_human", human(memory.maxmemory));
     page.field("maxmemory_policy", memory.maxmemory_policy);
+}
+
+fn memory_parts(parts: &MemoryParts, page: &mut Page) {
+    for (part, bytes) in parts.named() {
+        page.field(&format!("mem_{part}"), bytes);
+    }
+    page.field("evicted_results", parts.evicted_results);
 }
 
 fn jobs(source: &InfoSource<'_>, page: &mut Page) {

@@ -85,7 +85,11 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
     };
     edit(&mut source);
-    render(&source, section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes))
+    render_with(
+        &source,
+        Some(&crate::types::MemoryParts { results: 5, ..Default::default() }),
+        section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes),
+    )
 }
 
 fn lines(lines: &[&str]) -> String {
@@ -108,7 +112,9 @@ fn the_default_text_has_every_field_in_its_place() {
         "blocked_clients:1", "maxclients:10000", "paused_timeout_milliseconds:3", "",
         "# Memory", "used_memory:829030", "used_memory_human:809.60K", "used_memory_rss:1658060",
         "used_memory_peak:2097152", "used_memory_peak_human:2.00M", "mem_fragmentation_ratio:2.00",
-        "mem_allocator:libc", "mem_clients_normal:77", "maxmemory:1073741824", "maxmemory_human:1.00G", "maxmemory_policy:acks", "",
+        "mem_allocator:libc", "mem_clients_normal:77", "maxmemory:1073741824", "maxmemory_human:1.00G", "maxmemory_policy:acks",
+        "mem_jobs:0", "mem_job_options:0", "mem_reserved:0", "mem_outcomes:0", "mem_results:5", "mem_retained:0", "mem_tombstones:0",
+        "mem_queues:0", "mem_policies:0", "mem_blocked_clients:0", "mem_bus:0", "evicted_results:0", "",
         "# Jobs", "registered_jobs:10", "",
         "# Queues", "registered_queues:3", "",
         "# Persistence", "loading:0", "aof_enabled:0", "aof_state:off", "aof_rewrite_in_progress:0",

@@ -24,6 +24,7 @@ pub use bus_traffic::{BusTraffic, Cut, Dropped};
 pub use client_list::{ClientFlags, ClientLine, Kill, KillError, KillFilter};
 pub use command_stats::{CommandStats, CommandUse};
 pub use histogram::Histogram;
+pub(crate) use info::render_with;
 pub use info::{
     AofDetails, AofFacts, AofState, BusFacts, ClientFacts, ClusterFacts, CpuFacts, InfoSource, JobCounts,
     Loading, MemoryFacts, NameFacts, ServerFacts, render,
@@ -35,7 +36,7 @@ pub use metrics::{
     HttpFacts, Metric, MetricKind, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, is_fit_for_label,
     metrics, metrics_table, node_metrics, process_metrics, queue_metrics,
 };
-pub(crate) use metrics::{schedule_metrics, tls_metrics};
+pub(crate) use metrics::{memory_metrics, schedule_metrics, tls_metrics};
 pub use monitor::trace_line;
 pub use redact::{REDACTED, redacted};
 pub use slowlog::{KeptArgs, Slowlog};

@@ -179,7 +179,8 @@ parameters! {
 
         /// What to do above 95% of maxmemory: acks or noeviction.
         /// With acks, the node evicts acknowledged jobs and delivered RETRY 0 jobs. This loses no pending job, but
-        /// can cause a redelivery. With noeviction, commands that need memory fail.
+        /// can cause a redelivery. Above 100% it also evicts results.
+        /// With noeviction, commands that need memory fail.
         MaxMemoryPolicy = "maxmemory-policy", maxmemory_policy: EvictionPolicy =
             EvictionPolicy::Acks, AtRunTime;
 

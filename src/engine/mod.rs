@@ -92,14 +92,8 @@ pub struct Engine {
 
 /// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
 const TIMERS_PER_ADVANCE: usize = 1000;
-
-/// Frees memory if it is short. Only admission refuses requests for lack of memory: the others relieve the node.
-#[inline]
-fn relieve(store: &mut Store) {
-    if store.is_short_of_memory() {
-        store.free_memory();
-    }
-}
+/// Fewer fire if they leave events, since one fan-out makes a job for every bound queue.
+const EVENTS_PER_ADVANCE: usize = 32;
 
 impl Engine {
     /// An engine without jobs. `nodes` is what the node table of the last run says, or [`NodesConf::alone`].
@@ -107,7 +101,7 @@ impl Engine {
         let (rt, table_seed) = Runtime::new(settings, seed.0, now);
         let mut engine = Engine {
             store: Store::new(rt, nodes, table_seed),
-            replicator: Replicator::new(table_seed),
+            replicator: Replicator::new(),
             delivery: Delivery::default(),
             searches: Searches::default(),
             features: FeatureSet::default(),
@@ -133,8 +127,10 @@ impl Engine {
             {
                 add::add_job(&mut self.store, &mut self.replicator, client, request, out);
             }
+            Input::Request { client, ref request } if self.store.lacks_memory_for(request) => {
+                out.reply(client, Reply::Refused(Refusal::OutOfMemory));
+            }
             Input::Request { client, request: Request::AckJob { ids, result } } => {
-                relieve(&mut self.store);
                 let reply = self.replicator.ack_jobs(&mut self.store, ids, result, out);
                 out.reply(client, reply);
             }
@@ -151,6 +147,9 @@ impl Engine {
         for _ in 0..TIMERS_PER_ADVANCE {
             let Some(job) = self.store.wheel.pop_due(&mut self.store.jobs, self.store.rt.now) else { break };
             timers::on_timer(&mut self.store, &mut self.replicator, job, out);
+            if self.store.rt.events.len() >= EVENTS_PER_ADVANCE {
+                break;
+            }
         }
         if self.store.rt.work_at <= self.store.rt.now {
             self.work_in_background(out);
@@ -226,10 +225,7 @@ impl Engine {
 
     fn take_other(&mut self, input: Input<'_>, out: &mut Effects) {
         match input {
-            Input::Request { client, request } => {
-                relieve(&mut self.store);
-                self.request(client, request, out);
-            }
+            Input::Request { client, request } => self.request(client, request, out),
             Input::ClientGone { client } => self.client_gone(client, out),
             Input::NotReached { jobs } => jobs.iter().for_each(|job| self.store.take_back(job, out)),
             Input::LinkUp { link } => self.link_up(link, out),

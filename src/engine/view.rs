@@ -141,6 +141,11 @@ impl Engine {
         self.store.memory_use()
     }
 
+    /// Accounted bytes in detail.
+    pub(crate) fn memory_parts(&self) -> crate::types::MemoryParts {
+        self.store.memory_parts()
+    }
+
     /// How much of `maxmemory` is in use.
     pub fn memory_level(&self) -> MemoryLevel {
         self.store.memory_level()

@@ -233,6 +233,9 @@ pub(crate) const PROGRESS: Tag = Tag(55);
 pub(crate) const MAX_PROGRESS: usize = 1024;
 /// The longest name of a queue that a trace notes.
 pub const MAX_ENDED_IN: usize = 4096;
+/// In an outcome: the time of a purge that does not remove it, eight bytes. No field of SHOW.
+#[cfg(feature = "server")]
+pub(crate) const SURVIVES_PURGE: Tag = Tag(65);
 /// Most bytes of a key.
 pub const MAX_KEY: usize = 1024;
 /// Length of the mark before a key.
@@ -256,6 +259,11 @@ pub const MAX_DEAD_FROM_BYTES: usize = 32 * 1024;
 
 /// Adds an attribute, in place of the one with its name. False, and nothing is done, if that makes too many or too long ones.
 pub fn set_attribute(extras: &mut Extras<'_>, name: &[u8], value: &[u8]) -> bool {
+    if extras.get(ATTRIBUTES).is_none() && name.len() + value.len() <= MAX_ATTRIBUTE_BYTES {
+        let [name_len, value_len] = [name, value].map(|part| (part.len() as u16).to_le_bytes());
+        extras.append(ATTRIBUTES, &[&name_len, name, &value_len, value]);
+        return true;
+    }
     let others = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).filter(|(known, _)| *known != name);
     let pairs: Vec<(&[u8], &[u8])> = others.chain([(name, value)]).collect();
     let len: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -313,6 +321,11 @@ impl<'a> Extras<'a> {
 
     /// All entries, unknown ones included.
     pub fn iter(&self) -> impl Iterator<Item = (Tag, &[u8])> {
+        self.entries()
+    }
+
+    #[inline]
+    fn entries(&self) -> impl Iterator<Item = (Tag, &[u8])> + Clone {
         let mut rest = &*self.0;
         std::iter::from_fn(move || split_entry(&mut rest))
     }
@@ -334,9 +347,9 @@ impl<'a> Extras<'a> {
 
     /// Takes a tag and its value out.
     pub fn remove(&mut self, tag: Tag) {
-        let mut list = Extras::NONE;
-        self.iter().filter(|(known, _)| *known != tag).for_each(|(tag, value)| list.set(tag, value));
-        self.0 = list.0;
+        if self.get(tag).is_some() {
+            *self = Extras::collect(self.entries().filter(|(known, _)| *known != tag));
+        }
     }
 
     /// The list without a tag; borrowed if it has none such.
@@ -375,26 +388,59 @@ impl<'a> Extras<'a> {
 
     /// Gives a tag a value, instead of the one that it has.
     pub fn set(&mut self, tag: Tag, value: &[u8]) {
-        *self = self.with(tag, value);
+        match self.get(tag) {
+            Some(_) => *self = self.with(tag, value),
+            None => self.append(tag, &[value]),
+        }
+    }
+
+    /// Adds a tag that is not in the list, with a value in several parts. Lists have no spare capacity, which nobody counts.
+    #[inline]
+    pub(crate) fn append(&mut self, tag: Tag, parts: &[&[u8]]) {
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        let mut list = Vec::with_capacity(self.0.len() + HEAD_LEN + len);
+        list.extend_from_slice(&self.0);
+        push_head(&mut list, tag, len);
+        parts.iter().for_each(|part| list.extend_from_slice(part));
+        self.0 = Cow::Owned(list);
+    }
+
+    /// A list of these entries, whose tags differ.
+    #[cfg(feature = "server")]
+    pub(crate) fn of(entries: &[(Tag, &[u8])]) -> Extras<'static> {
+        Extras::collect(entries.iter().copied())
+    }
+
+    fn collect<'v>(entries: impl Iterator<Item = (Tag, &'v [u8])> + Clone) -> Extras<'static> {
+        let mut list = Vec::with_capacity(entries.clone().map(|(_, value)| HEAD_LEN + value.len()).sum());
+        for (tag, value) in entries {
+            push_head(&mut list, tag, value.len());
+            list.extend_from_slice(value);
+        }
+        Extras(Cow::Owned(list))
     }
 
     /// A copy in which a tag has this value.
     #[must_use]
     pub fn with(&self, tag: Tag, value: &[u8]) -> Extras<'static> {
-        let others = self.iter().filter(|(known, _)| *known != tag);
-        let mut list = Vec::with_capacity(self.0.len() + HEAD_LEN + value.len());
-        for (tag, value) in others.chain([(tag, value)]) {
-            list.extend_from_slice(&tag.0.to_le_bytes());
-            list.extend_from_slice(&(value.len() as u32).to_le_bytes());
-            list.extend_from_slice(value);
+        if self.get(tag).is_some() {
+            return Extras::collect(self.entries().filter(|(known, _)| *known != tag).chain([(tag, value)]));
         }
-        Extras(Cow::Owned(list))
+        let mut list = self.borrowed();
+        list.append(tag, &[value]);
+        Extras(Cow::Owned(list.0.into_owned()))
     }
 
     /// Those that this version knows, with their rows, in the order of [`ROWS`].
     pub fn known(&self) -> impl Iterator<Item = (&'static ExtraRow, &[u8])> {
         ROWS.iter().filter_map(|row| Some((row, self.get(row.tag)?)))
     }
+}
+
+#[inline]
+fn push_head(list: &mut Vec<u8>, tag: Tag, len: usize) {
+    let ([a, b], [c, d, e, f]) = (tag.0.to_le_bytes(), (len as u32).to_le_bytes());
+    list.extend_from_slice(&[a, b, c, d, e, f]);
 }
 
 fn split_entry<'a>(rest: &mut &'a [u8]) -> Option<(Tag, &'a [u8])> {

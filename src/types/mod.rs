@@ -16,6 +16,8 @@ pub(crate) mod glob;
 mod job_id;
 mod job_image;
 pub mod limits;
+#[cfg(feature = "server")]
+mod memory_parts;
 mod node;
 pub(crate) mod policy;
 mod search;
@@ -39,6 +41,8 @@ pub use figures::{Holdups, QueueFigures};
 pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};
+#[cfg(feature = "server")]
+pub(crate) use memory_parts::MemoryParts;
 pub use node::{NodeId, NodeIndex, NodeSet};
 pub use policy::{HybridClock, PolicyRow, Stamp};
 pub use search::{FoundJob, JobSearch, Piece, Place};

@@ -48,6 +48,8 @@ mod http_dashboard;
 mod leaks;
 mod lifetime;
 mod logs;
+mod memory;
+mod memory_relief;
 mod notify;
 mod orders;
 mod packaging;

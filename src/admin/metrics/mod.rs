@@ -4,6 +4,7 @@
 //! seconds and bytes; what only grows ends in `_total`. Every family is told at every scrape, so that a dashboard has
 //! no gaps; those per queue and per command have no samples while there is no queue, or no call.
 
+mod memory;
 mod node;
 mod process;
 mod queue;
@@ -14,6 +15,7 @@ mod tls;
 use std::fmt::Write as _;
 
 use super::info::InfoSource;
+pub(crate) use memory::memory_metrics;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
 pub(crate) use schedules::schedule_metrics;
@@ -87,7 +89,7 @@ pub struct HttpFacts {
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
-    node.chain([schedules::REFUSED, tls::EXPIRY])
+    node.chain([memory::PARTS, memory::EVICTED_RESULTS, schedules::REFUSED, tls::EXPIRY])
         .chain(process)
         .chain(queue::FAMILIES.iter().map(|family| family.metric))
         .chain([DEAD_LETTER_QUEUE])

@@ -57,6 +57,7 @@ fn answer() -> String {
         ..QueueMetrics::default()
     };
     node_metrics(&source)
+        + &memory_metrics(&crate::types::MemoryParts::default())
         + &schedule_metrics(1)
         + &tls_metrics(Some(crate::types::UnixMillis(1_800_000_000_000)))
         + &process_metrics(&process)

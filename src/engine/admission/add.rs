@@ -50,7 +50,11 @@ pub(crate) fn add_jobs(
 ) {
     let AddJobs { model, bodies } = request;
     let bytes: usize = bodies.iter().map(|body| body.len()).sum();
-    let batch = Some(Usage { jobs: bodies.len() as u64, bytes: bytes as u64 });
+    let usage = Usage { jobs: bodies.len() as u64, bytes: bytes as u64 };
+    if let Err(refusal) = store.check_memory_for(&model.extras, usage) {
+        return out.reply(client, Reply::Refused(refusal));
+    }
+    let batch = Some(usage);
     let draft = match admit::admit(store, replicator, Spec { batch, ..Spec::of(model) }, Origin::Client) {
         Ok(draft) => draft,
         Err(refusal) => return out.reply(client, Reply::Refused(refusal)),

@@ -83,8 +83,7 @@ pub(crate) fn admit(
         check_cluster(store, &job, &policy, &terms, kept_here)?;
     }
     if policy.says_more && origin.obeys_limits() {
-        let usage = batch.unwrap_or(Usage { jobs: 1, bytes: job.body.len() as u64 });
-        store.check_tenants(&policy, usage, source)?;
+        store.check_tenants(&policy, usage_of(&job, batch), source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.rejects_when_full();
     if origin.obeys_limits() && (has_limit || policy.pause.input) {
@@ -92,6 +91,9 @@ pub(crate) fn admit(
     }
     if policy.says_more {
         targets::add_targets(store, &mut job, &policy, origin, &mut terms)?;
+        if origin.obeys_limits() {
+            store.check_memory_for(&job.extras, usage_of(&job, batch))?;
+        }
         if source.is_none() {
             store.charge_tenants(&policy, batch.map_or(1, |batch| batch.jobs));
         }
@@ -119,6 +121,10 @@ pub(crate) fn admit(
         timeout: job.timeout,
         kept_here,
     })
+}
+
+fn usage_of(job: &AddJob<'_>, batch: Option<Usage>) -> Usage {
+    batch.unwrap_or(Usage { jobs: 1, bytes: job.body.len() as u64 })
 }
 
 /// Why such a job would be refused whatever the load and the health of the cluster, if it would.

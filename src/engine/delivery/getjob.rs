@@ -300,6 +300,9 @@ impl Delivery {
         };
         let mut names: Vec<QueueId> = Vec::new();
         for name in queues {
+            if store.refuses_waiting() && store.queues.find(name).is_none() {
+                return out.reply(client, Reply::Refused(Refusal::OutOfMemory));
+            }
             let id = store.queues.intern(name);
             store.queues.open(id, store.rt.now);
             names.push(id);

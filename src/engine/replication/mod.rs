@@ -54,9 +54,9 @@ pub(crate) struct Replicator {
 }
 
 impl Replicator {
-    pub(crate) fn new(seed: u64) -> Replicator {
+    pub(crate) fn new() -> Replicator {
         Replicator {
-            pending: Pending::new(seed),
+            pending: Pending::default(),
             batches: Batches::default(),
             batch_parts: BatchParts::default(),
             releases: Releases::default(),

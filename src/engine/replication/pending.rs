@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
-
 use crate::engine::api::input::ClientId;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::job::Job;
+use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::tenants::Usage;
 use crate::types::{EndReason, JobId, KeyMark, UnixMillis};
 
@@ -24,38 +22,31 @@ pub(crate) struct Waiting {
 }
 
 /// All jobs that wait for copies, and their clients.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Pending {
-    by_job: HashMap<JobIndex, Waiting, FixedState>,
+    by_job: SlotMap<Waiting>,
     /// The room that these jobs have reserved in queues.
     reserved: BTreeMap<QueueId, Usage>,
 }
 
 impl Pending {
-    pub(crate) fn new(seed: u64) -> Pending {
-        Pending { by_job: HashMap::with_hasher(FixedState::with_seed(seed)), reserved: BTreeMap::new() }
-    }
-
     pub(crate) fn clear(&mut self) {
-        self.by_job.clear();
-        self.reserved.clear();
+        *self = Pending::default();
     }
 
     /// The jobs that wait for copies, in the order of their slots.
     pub(crate) fn jobs(&self) -> Vec<JobIndex> {
-        let mut jobs: Vec<JobIndex> = self.by_job.keys().copied().collect();
-        jobs.sort_unstable();
-        jobs
+        self.by_job.iter().map(|(job, _)| job).collect()
     }
 
     /// What is known of a job that waits for copies.
     pub(crate) fn of(&self, job: JobIndex) -> Waiting {
-        self.by_job[&job]
+        *self.by_job.get(job).expect("the job waits for copies")
     }
 
     /// The batch of a job that waits for copies together with others.
     pub(super) fn batch_of(&self, job: JobIndex) -> Option<u64> {
-        match self.by_job.get(&job)?.then {
+        match self.by_job.get(job)?.then {
             Then::Batch(batch) => Some(batch),
             _ => None,
         }
@@ -63,7 +54,7 @@ impl Pending {
 
     /// Whether the job waits for copies.
     pub(crate) fn is_waited_for(&self, job: JobIndex) -> bool {
-        self.by_job.contains_key(&job)
+        self.by_job.get(job).is_some()
     }
 
     /// A job waits, from now on or on other terms.
@@ -79,7 +70,7 @@ impl Pending {
     }
 
     pub(crate) fn remove(&mut self, index: JobIndex, job: &Job) -> Then {
-        let Some(waiting) = self.by_job.remove(&index) else { return Then::Nothing };
+        let Some(waiting) = self.by_job.remove(index) else { return Then::Nothing };
         if waiting.reserves_room
             && let Some(usage) = self.reserved.get_mut(&job.queue)
         {

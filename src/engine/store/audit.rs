@@ -20,10 +20,8 @@ impl Store {
         self.audit_tenants()?;
         let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
         let mut queued_of: BTreeMap<u32, usize> = BTreeMap::new();
-        let mut bytes = 0;
         let mut in_phase = [0; Phase::ALL.len()];
         for (index, job) in self.jobs.iter() {
-            bytes += job.heap_bytes();
             in_phase[job.phase as usize] += 1;
             if job.queue != QueueId::NONE {
                 let (jobs, in_flight) = jobs_of.entry(job.queue.0).or_default();
@@ -35,9 +33,7 @@ impl Store {
             }
             self.audit_job(index)?;
         }
-        if bytes != self.memory.jobs {
-            return Err(format!("jobs hold {bytes} bytes, {} are accounted", self.memory.jobs));
-        }
+        self.memory.audit(self.jobs.iter().map(|(_, job)| job))?;
         if in_phase != self.in_phase {
             return Err(format!("jobs by state: {:?} counted, {in_phase:?} exist", self.in_phase));
         }

@@ -28,7 +28,9 @@ impl Store {
 
     /// A worker says why it could not do the job.
     pub(crate) fn record_error(&mut self, index: JobIndex, error: &[u8], out: &mut Effects) {
-        self.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)], out);
+        if !self.exceeds_hard_limit() {
+            self.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)], out);
+        }
     }
 
     fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8], out: &mut Effects) {
@@ -43,7 +45,9 @@ impl Store {
         let Some(index) = self.jobs.find(&id).filter(|index| self.jobs[*index].phase != Phase::Ended) else {
             return;
         };
-        if let Some(error) = told.get(LAST_ERROR).filter(|error| error.len() <= extras::MAX_ERROR_BYTES) {
+        if let Some(error) = told.get(LAST_ERROR).filter(|error| error.len() <= extras::MAX_ERROR_BYTES)
+            && !self.exceeds_hard_limit()
+        {
             self.jobs.set_extra(index, LAST_ERROR, error);
             self.mark_changed(index, Change::New);
         }
@@ -57,8 +61,11 @@ impl Store {
         }
         for tag in [TIMEOUTS, LAST_ERROR] {
             let own = self.jobs.extras(&self.jobs[index]);
-            let is_news =
-                if tag == TIMEOUTS { other.number(tag) > own.number(tag) } else { own.get(tag).is_none() };
+            let is_news = if tag == TIMEOUTS {
+                other.number(tag) > own.number(tag)
+            } else {
+                own.get(tag).is_none() && !self.exceeds_hard_limit()
+            };
             if let Some(value) =
                 other.get(tag).filter(|value| is_news && value.len() <= extras::MAX_ERROR_BYTES)
             {

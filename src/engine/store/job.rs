@@ -4,6 +4,7 @@
 //! (`job_table`), when they are looked at again (`timer_wheel`), nor in which order they wait (`queue`);
 //! each of those keeps one field here: its own `Links`, `awake_at` and `ticket`.
 
+use super::heap::block_bytes;
 use super::phase::Phase;
 use super::replica_set::ReplicaSet;
 use crate::engine::api::request::states::JobState;
@@ -178,29 +179,23 @@ impl Job {
         self.queue == QueueId::NONE && self.holders().is_empty()
     }
 
-    /// What the job counts against the memory limit, in bytes: record, body, index and queue entry.
+    /// What every job counts against the memory limit: record, index and queue entry.
+    pub(crate) const FIXED_BYTES: usize = size_of::<Job>() + INDEX_BYTES + QUEUE_ENTRY_BYTES;
+
+    /// What the job counts against the memory limit, without a body that it may share (`memory/bodies.rs`).
     ///
-    /// A function of the body alone, so that what is added for a job is what is subtracted for it later,
-    /// on every machine and with every allocator. Blocks are counted as glibc rounds them.
+    /// A function of the body alone, so that what is added for a job is what is subtracted for it later.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let body = match &self.body {
-            Body::Small(bytes) => block_bytes(bytes.len()),
-            Body::Shared(bytes) => SHARED_BODY_BYTES + block_bytes(bytes.len()),
-        };
-        size_of::<Job>() + INDEX_BYTES + QUEUE_ENTRY_BYTES + body
+        match &self.body {
+            Body::Small(bytes) => Job::FIXED_BYTES + block_bytes(bytes.len()),
+            Body::Shared(_) => Job::FIXED_BYTES,
+        }
     }
 }
 
 /// The job table's index takes 5 bytes per bucket and fills 44 to 87 % of its buckets.
 const INDEX_BYTES: usize = 8;
 const QUEUE_ENTRY_BYTES: usize = 4;
-/// The block with the reference counts and the vector of a shared body.
-const SHARED_BODY_BYTES: usize = 48;
-
-/// A heap block of so many bytes with its header, rounded as allocators commonly do; none for no bytes.
-const fn block_bytes(len: usize) -> usize {
-    if len == 0 { 0 } else { (len + 8).next_multiple_of(16) }
-}
 
 /// Neighbours in a list of the wheel: the numbers of two slots of the job table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -314,7 +309,7 @@ pub(crate) mod tests {
         job.body = Body::copied(&[0; 100]);
         assert_eq!(job.heap_bytes(), 132 + 112);
         job.body = Body::copied(&[0; 3000]);
-        assert_eq!(job.heap_bytes(), 132 + 48 + 3008);
+        assert_eq!(job.heap_bytes(), 132, "a long body is counted once for all jobs that share it");
     }
 
     #[test]

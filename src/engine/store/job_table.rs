@@ -8,13 +8,17 @@
 //! * every record is found under its ID; the index holds those whose ID does not name their slot, and no other;
 //! * the slab's notes about free slots and pages agree with the slots.
 
+mod common_lists;
 pub(crate) mod extras;
 pub(crate) mod groups;
 pub(crate) mod id_index;
+pub(crate) mod member_set;
 pub(crate) mod slab;
 pub(crate) mod slot_code;
 
 use std::ops;
+
+use foldhash::fast::FixedState;
 
 use super::job::Job;
 use crate::engine::runtime::handles::JobIndex;
@@ -63,7 +67,7 @@ impl JobTable {
             slab: Slab::new(),
             index: IdIndex::new(seed),
             code,
-            extras: ExtrasTable::new(seed),
+            extras: ExtrasTable::new(FixedState::with_seed(seed)),
             removed: 0,
         }
     }
@@ -165,9 +169,21 @@ impl JobTable {
         record
     }
 
-    /// What only some jobs have.
+    /// What only some jobs have. [`JobTable::extras_at`] saves the search for the job's slot.
+    #[inline]
     pub(crate) fn extras(&self, job: &Job) -> &Extras<'static> {
-        self.extras.of(job)
+        if job.has_extras() { self.extras_by_id(&job.id) } else { &Extras::NONE }
+    }
+
+    #[inline(never)]
+    fn extras_by_id(&self, id: &JobId) -> &Extras<'static> {
+        self.extras.at(self.find(id).expect("a job with extras is in the table"))
+    }
+
+    /// The extras of the job in this slot.
+    #[inline]
+    pub(crate) fn extras_at(&self, job: JobIndex) -> &Extras<'static> {
+        if self[job].has_extras() { self.extras.at(job) } else { &Extras::NONE }
     }
 
     /// Replaces the extras of a job.
@@ -180,14 +196,14 @@ impl JobTable {
 
     /// Gives one of a job's extras a value.
     pub(crate) fn set_extra(&mut self, job: JobIndex, tag: Tag, value: &[u8]) {
-        let extras = self.extras.of(&self[job]).with(tag, value);
+        let extras = self.extras_at(job).with(tag, value);
         self.set_extras(job, extras);
     }
 
     /// The job's place in its group, if it has one.
     pub(crate) fn member(&self, job: JobIndex) -> Option<Member> {
         let record = &self[job];
-        self.extras.groups.member(record, job, self.extras.of(record))
+        self.extras.groups.member(record, job, self.extras_at(job))
     }
 
     /// The unfinished jobs of all groups.
@@ -204,14 +220,33 @@ impl JobTable {
         self.extras.has_dead_letters()
     }
 
-    /// The jobs that have this key.
+    /// The jobs that have this key, in the order of their IDs.
     pub(crate) fn with_key(&self, key: KeyMark) -> impl Iterator<Item = JobId> {
-        self.extras.with_key(key)
+        let mut ids: Vec<JobId> = self.extras.with_key(key).map(|job| self[job].id).collect();
+        ids.sort_unstable();
+        ids.into_iter()
     }
 
-    /// What the extras of all jobs count against the memory limit, in bytes.
+    /// Counts so many bytes for a job that has extras, until it has none.
+    pub(super) fn reserve(&mut self, job: JobIndex, bytes: usize) {
+        assert!(self[job].has_extras(), "only jobs with extras have reservations");
+        self.extras.reserve(job, bytes);
+    }
+
+    /// What the extras of all jobs count against the memory limit, with their indexes and reservations.
+    #[inline]
     pub(crate) fn extras_bytes(&self) -> usize {
         self.extras.bytes()
+    }
+
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.extras.reserved_bytes()
+    }
+
+    /// Bytes of the slots without a job, in the pages that exist.
+    #[inline]
+    pub(super) fn free_slot_bytes(&self) -> usize {
+        self.slab.free_slot_bytes()
     }
 
     /// How many jobs there are.
@@ -284,7 +319,7 @@ impl JobTable {
     /// Recounts everything.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.slab.audit()?;
-        self.extras.audit(self.iter().map(|(_, job)| job))?;
+        self.extras.audit(self.iter())?;
         self.extras.groups.audit(self.iter().filter_map(|(job, _)| self.member(job)))?;
         let indexed = self.iter().filter(|(job, record)| self.code.slot(&record.id) != job.0).count();
         self.index.audit(indexed)?;

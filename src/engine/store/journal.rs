@@ -140,6 +140,13 @@ impl Store {
         }
     }
 
+    /// Adds a record that an outcome was removed before its time: one that has expired replaces it.
+    pub(super) fn log_outcome_removal(&mut self, id: JobId) {
+        if self.journal.on {
+            self.journal.log.add(&Record::Trace { id, until: UnixMillis(0), extras: Extras::NONE }, Hold::No);
+        }
+    }
+
     /// Adds a record for each job that the step has changed.
     #[inline]
     pub(crate) fn remember(&mut self, out: &mut Effects) {

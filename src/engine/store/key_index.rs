@@ -1,6 +1,4 @@
-//! Which jobs have a key of their own (ADDJOB … DEDUP), by key.
-//!
-//! Kept beside the extras of jobs, and beside the outcomes of jobs that are over, by those who own them.
+//! The keys (ADDJOB … DEDUP) that finished jobs still have. The job table indexes those of unfinished jobs.
 
 use std::collections::BTreeSet;
 

@@ -4,13 +4,20 @@
 //! allocator and are the same in a simulation. The shell adds what the links between nodes hold. What clients do not read,
 //! or have begun to send, has limits of its own and does not count: it must not make a node refuse jobs.
 
+pub(crate) mod bodies;
+mod reservations;
+
 use super::Store;
+use super::heap::SharedBlocks;
 use super::job::{Job, JobFlags};
 use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
+use crate::engine::api::request::Request;
+use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::api::settings::EvictionPolicy;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::{EndReason, Millis, UnixMillis};
+use crate::types::{Body, EndReason, MemoryParts, Millis, UnixMillis};
+use bodies::SeenBodies;
 
 /// How much of `maxmemory` is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +52,10 @@ impl MemoryUse {
 
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
-    pub(crate) jobs: usize,
+    /// Records, and the bodies that belong to one job.
+    jobs: usize,
+    shared_bodies: SharedBlocks,
+    pub(super) seen_bodies: SeenBodies,
     pub(crate) waiters: usize,
     pub(crate) shell: u64,
     /// Where the search for jobs to evict goes on.
@@ -57,20 +67,45 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn add_job(&mut self, bytes: usize) {
-        self.jobs += bytes;
+    pub(super) fn new(seed: u64) -> Memory {
+        Memory { seen_bodies: SeenBodies::new(seed), ..Memory::default() }
     }
 
-    pub(super) fn sub_job(&mut self, bytes: usize) {
-        self.jobs -= bytes;
+    #[inline]
+    pub(super) fn add_job(&mut self, job: &Job) {
+        self.jobs += job.heap_bytes();
+        if let Body::Shared(bytes) = &job.body {
+            bodies::retain(&mut self.shared_bodies, bytes);
+        }
+    }
+
+    #[inline]
+    pub(super) fn sub_job(&mut self, job: &Job) {
+        self.jobs -= job.heap_bytes();
+        if let Body::Shared(bytes) = &job.body {
+            self.shared_bodies.release::<Vec<u8>>(bytes);
+        }
     }
 
     pub(super) fn forget_jobs(&mut self) {
-        self.jobs = 0;
-        self.waiters = 0;
+        (self.jobs, self.waiters, self.shared_bodies) = (0, 0, SharedBlocks::default());
+        self.seen_bodies.clear();
+    }
+
+    /// Recounts the bytes of jobs; `jobs` are all that there are.
+    pub(super) fn audit<'a>(&self, jobs: impl Iterator<Item = &'a Job>) -> Result<(), String> {
+        let mut again = Memory::default();
+        jobs.for_each(|job| again.add_job(job));
+        let [exist, counted] = [&again, self].map(|memory| (memory.jobs, memory.shared_bodies.bytes()));
+        if exist != counted {
+            return Err(format!("jobs and shared bodies hold {exist:?} bytes, {counted:?} are accounted"));
+        }
+        Ok(())
     }
 }
 
+/// The least headroom above `maxmemory`.
+const LEAST_HEADROOM: u64 = 1 << 20;
 /// Idle times after which queues go while memory is short.
 const IDLE_TIME_HIGH: Millis = Millis(10_000);
 const IDLE_TIME_CRITICAL: Millis = Millis(2_000);
@@ -87,16 +122,66 @@ impl Store {
     /// Accounted bytes.
     #[inline]
     pub(crate) fn memory_use(&self) -> MemoryUse {
+        let jobs =
+            self.job_bytes() + self.jobs.extras_bytes() + self.outcomes.bytes() + self.tombstone_bytes();
         MemoryUse {
-            jobs: (self.memory.jobs + self.jobs.extras_bytes() + self.outcomes.bytes()) as u64
-                + (self.recently_removed.bytes()
-                    + self.cancelled.bytes()
-                    + self.refused_copies.bytes()
-                    + self.end_reasons.bytes()) as u64,
-            queues: self.queues.bytes() as u64,
+            jobs: jobs as u64,
+            queues: (self.queues.bytes() + self.queues.policies.heap_bytes()) as u64,
             waiters: self.memory.waiters as u64,
             shell: self.memory.shell,
         }
+    }
+
+    /// Their sum. Every new job asks for it, and bytes in memory cannot overflow, so the additions are unchecked.
+    #[inline(always)]
+    pub(super) fn used_memory(&self) -> u64 {
+        let parts = [
+            self.job_bytes(),
+            self.jobs.extras_bytes(),
+            self.outcomes.bytes(),
+            self.tombstone_bytes(),
+            self.queues.bytes(),
+            self.queues.policies.heap_bytes(),
+            self.memory.waiters,
+        ];
+        (unchecked_sum(parts) as u64).saturating_add(self.memory.shell)
+    }
+
+    /// The same bytes in detail.
+    pub(crate) fn memory_parts(&self) -> MemoryParts {
+        let (results, retained) = self.outcomes.content_bytes();
+        MemoryParts {
+            jobs: self.job_bytes() as u64,
+            job_options: (self.jobs.extras_bytes() - self.jobs.reserved_bytes()) as u64,
+            reserved: self.jobs.reserved_bytes() as u64,
+            outcomes: (self.outcomes.bytes() - results - retained) as u64,
+            results: results as u64,
+            retained: retained as u64,
+            tombstones: self.tombstone_bytes() as u64,
+            queues: self.queues.bytes() as u64,
+            policies: self.queues.policies.heap_bytes() as u64,
+            blocked_clients: self.memory.waiters as u64,
+            bus: self.memory.shell,
+            evicted_results: self.outcomes.evicted_results(),
+        }
+    }
+
+    /// Records and bodies. A few remaining jobs can keep many pages of records, whose free slots are of no use to bodies. So
+    /// free slots count too, where they exceed an eighth of the limit.
+    #[inline]
+    fn job_bytes(&self) -> usize {
+        let (max, free) = (self.rt.settings.maxmemory, self.jobs.free_slot_bytes());
+        let counted = match free as u64 > LEAST_HEADROOM && max > 0 {
+            true => free.saturating_sub((max / 8).max(LEAST_HEADROOM) as usize),
+            false => 0,
+        };
+        unchecked_sum([self.memory.jobs, self.memory.shared_bodies.bytes(), counted])
+    }
+
+    #[inline]
+    fn tombstone_bytes(&self) -> usize {
+        let all = [&self.recently_removed, &self.cancelled, &self.refused_copies, &self.end_reasons];
+        unchecked_sum(all.map(|ids| ids.bytes()))
     }
 
     /// How much of `maxmemory` is in use.
@@ -105,7 +190,7 @@ impl Store {
         if max == 0 {
             return MemoryLevel::Normal;
         }
-        match self.memory_use().total() {
+        match self.used_memory() {
             used if used <= max / 100 * 75 => MemoryLevel::Normal,
             used if used <= max / 100 * 95 => MemoryLevel::High,
             _ => MemoryLevel::Critical,
@@ -113,7 +198,64 @@ impl Store {
     }
 
     pub(crate) fn is_short_of_memory(&self) -> bool {
-        self.memory_level() == MemoryLevel::Critical
+        let max = self.rt.settings.maxmemory;
+        max > 0 && self.used_memory() > max / 100 * 95
+    }
+
+    /// What workers may use above `maxmemory` while they drain a full node.
+    pub(super) fn headroom(&self) -> u64 {
+        (self.rt.settings.maxmemory / 10).max(LEAST_HEADROOM)
+    }
+
+    fn hard_limit(&self) -> u64 {
+        self.rt.settings.maxmemory.saturating_add(self.headroom())
+    }
+
+    /// Whether the headroom is used up too. Then the node stores no more notes of workers, such as the errors of NACK.
+    pub(crate) fn exceeds_hard_limit(&self) -> bool {
+        self.rt.settings.maxmemory > 0 && self.used_memory() > self.hard_limit()
+    }
+
+    /// Whether blocked clients and the queues that they create have had their share of a node that is beyond its hard limit.
+    pub(crate) fn refuses_waiting(&self) -> bool {
+        (self.queues.bytes() + self.memory.waiters) as u64 > self.headroom() && self.exceeds_hard_limit()
+    }
+
+    /// Frees memory if it is short. True if the request is refused for what it would store.
+    ///
+    /// Requests that add jobs are left to admission.
+    #[inline]
+    pub(crate) fn lacks_memory_for(&mut self, request: &Request<'_>) -> bool {
+        // In a cluster, the acknowledgement of an unknown job is stored.
+        let only_frees = matches!(request, Request::AckJob { result: None, .. }) && self.nodes.is_alone();
+        !only_frees && self.refuses_request(request)
+    }
+
+    #[inline(never)]
+    fn refuses_request(&mut self, request: &Request<'_>) -> bool {
+        if self.is_short_of_memory() {
+            self.free_memory();
+        }
+        match request {
+            Request::AckJob { ids, result: Some(result) } => {
+                self.refuses_results(ids.iter().count() * result.len())
+            }
+            Request::Fenced(fenced) => {
+                matches!(fenced.act, FencedAct::Ack { result: Some(result) } if self.refuses_results(result.len()))
+            }
+            Request::WaitJob(_) => self.memory.waiters as u64 > self.headroom() && self.exceeds_hard_limit(),
+            _ => false,
+        }
+    }
+
+    /// Frees the tombstones that nobody is told of any more.
+    fn release_old_tombstones(&mut self) {
+        let now = self.rt.now;
+        for ids in
+            [&mut self.recently_removed, &mut self.cancelled, &mut self.refused_copies, &mut self.end_reasons]
+        {
+            ids.release_expired(now);
+        }
     }
 
     /// Evicts what the policy allows until memory is no longer critical or nothing more is found.
@@ -141,9 +283,14 @@ impl Store {
 
     /// When the next queue is to be considered. Under pressure the sweep begins at once, whatever caused it.
     pub(crate) fn next_idle_check(&self) -> Option<UnixMillis> {
-        let pressing = self.queues.len() > 0 && self.memory_level() > MemoryLevel::Normal;
+        let pressing = self.may_have_idle_queues() && self.memory_level() > MemoryLevel::Normal;
         let sweep = pressing.then(|| self.memory.sweep_at.unwrap_or(self.rt.now));
         [self.queues.next_idle_check(), sweep].into_iter().flatten().min()
+    }
+
+    /// Every unused queue is due to be considered at some time.
+    fn may_have_idle_queues(&self) -> bool {
+        self.queues.next_idle_check().is_some()
     }
 
     /// Removes queues that nobody has used for long; sooner while memory is short.
@@ -153,7 +300,8 @@ impl Store {
                 break;
             }
         }
-        let idle = match self.memory_level() {
+        let level = if self.may_have_idle_queues() { self.memory_level() } else { MemoryLevel::Normal };
+        let idle = match level {
             MemoryLevel::Normal => {
                 self.memory.sweep_at = None;
                 return;
@@ -165,6 +313,7 @@ impl Store {
         if self.memory.sweep_at.is_some_and(|at| at > self.rt.now) {
             return;
         }
+        self.release_old_tombstones();
         for _ in 0..SWEEP_QUEUES.min(self.queues.slots()) {
             self.memory.sweep = (self.memory.sweep + 1) % self.queues.slots();
             self.queues.remove_if_idle(self.memory.sweep, self.rt.now, idle);
@@ -175,9 +324,15 @@ impl Store {
     /// Memory is short: evicts what the policy allows. True if that was enough.
     #[cold]
     pub(crate) fn free_memory(&mut self) -> bool {
+        self.release_old_tombstones();
         self.relieve_memory();
         !self.is_short_of_memory()
     }
+}
+
+#[inline(always)]
+fn unchecked_sum<const N: usize>(parts: [usize; N]) -> usize {
+    parts.into_iter().fold(0, usize::wrapping_add)
 }
 
 /// Losing an acknowledgement can only cause a duplicate, and a delivered at-most-once job is never delivered again.

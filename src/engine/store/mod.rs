@@ -9,6 +9,7 @@ pub(crate) mod coordinators;
 pub(crate) mod derived;
 pub(crate) mod details;
 pub(crate) mod failures;
+pub(crate) mod heap;
 pub(crate) mod holders;
 pub(crate) mod job;
 pub(crate) mod job_scan;
@@ -29,6 +30,8 @@ pub(crate) mod replica_set;
 pub(crate) mod restore;
 pub(crate) mod retained;
 pub(crate) mod sequence;
+pub(crate) mod sharded;
+pub(crate) mod slot_map;
 pub(crate) mod tenants;
 pub(crate) mod timer_wheel;
 
@@ -105,7 +108,7 @@ impl Store {
             wheel: TimerWheel::new(rt.now),
             rt,
             outcomes: Outcomes::default(),
-            memory: Memory::default(),
+            memory: Memory::new(seed),
             ready: Vec::new(),
             recently_removed: RecentlyRemoved::new(seed),
             cancelled: RecentlyRemoved::for_workers(seed),
@@ -136,7 +139,8 @@ impl Store {
 
     /// When the store has background work next.
     pub(crate) fn next_store_work(&self) -> Option<UnixMillis> {
-        let counting = self.tenants.are_counting().then_some(self.rt.now);
+        let counting =
+            (self.tenants.are_counting() || self.outcomes.are_being_purged()).then_some(self.rt.now);
         [self.losses.next_deadline(), self.outcomes.next_deadline(), counting, self.storing_policies.due()]
             .into_iter()
             .flatten()
@@ -146,6 +150,7 @@ impl Store {
     pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
         self.report_losses();
         self.expire_outcomes();
+        self.go_on_purging_outcomes();
         self.go_on_counting();
         self.save_changed_nodes(out);
     }

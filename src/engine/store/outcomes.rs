@@ -4,28 +4,36 @@
 //! file. Outcomes are left by jobs that were added with KEEP, by those whose key stays taken for a while, by those that were
 //! acknowledged with a result, and by those for whose end a client waits.
 
+mod eviction;
+mod purge;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::Store;
+use super::heap::{block_bytes, tree_bytes, tree_entry_bytes};
 use super::job::JobFlags;
 use super::key_index::{KeyIndex, mark_of};
 use super::phase::Phase;
-use super::retained::KeptIndex;
+use super::retained::{self, KeptIndex};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEY, MAX_ENDED_IN, PLACE, PREPARED, RESULT, TOKEN, WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, RESULT, RESULT_DROPPED, TOKEN,
+    WINDOW,
 };
-use crate::types::{Derivation, EndReason, Extras, JobId, KeyMark, Millis, UnixMillis};
+use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, UnixMillis};
 
 /// How long an outcome stays that no KEEP asked for.
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
 
 /// The place of an outcome in a scan: a part of its job's ID that is random, and the ID.
 type Key = (u64, JobId);
+
+/// What every outcome counts against the memory limit beside its list: an entry in each tree.
+pub(super) const OUTCOME_BYTES: usize = 2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>());
 
 /// How one job ended.
 #[derive(Clone, Debug)]
@@ -47,9 +55,9 @@ impl Outcome {
         self.extras.get(ENDED_IN)
     }
 
-    /// What it counts against the memory limit: an entry in each tree, with the room that trees leave free, and the list.
+    /// What it counts against the memory limit and against the quotas of tenants.
     pub(super) fn bytes(&self) -> usize {
-        2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>()) + self.extras.bytes().len()
+        OUTCOME_BYTES + self.extras.bytes().len()
     }
 }
 
@@ -57,8 +65,17 @@ impl Outcome {
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
     rows: BTreeMap<Key, Outcome>,
+    /// When outcomes without a result, and those with one, are forgotten.
     ends: BTreeSet<(UnixMillis, Key)>,
+    result_ends: BTreeSet<(UnixMillis, Key)>,
+    /// Of the rows and their indexes.
     bytes: usize,
+    /// Parts of that: whole outcomes that have a result, the results alone, and retained jobs.
+    bytes_with_results: usize,
+    result_bytes: usize,
+    retained_bytes: usize,
+    evicted_results: u64,
+    purging: purge::Purging,
     /// The same by queue, so that a new tenant need not visit every row.
     queue_bytes: BTreeMap<Box<[u8]>, u64>,
     keys: KeyIndex,
@@ -66,6 +83,11 @@ pub(crate) struct Outcomes {
     pub(crate) kept: KeptIndex,
     /// The jobs whose end clients wait for. They get an outcome even without KEEP.
     watchers: BTreeSet<(JobId, ClientId)>,
+}
+
+/// The entry of a queue in the bytes by queue.
+fn queue_entry_bytes(queue: &[u8]) -> usize {
+    tree_entry_bytes::<(Box<[u8]>, u64)>() + block_bytes(queue.len())
 }
 
 fn key_of(id: &JobId) -> Key {
@@ -82,35 +104,70 @@ impl Outcomes {
     /// There is no row with this ID yet.
     fn insert(&mut self, id: JobId, outcome: Outcome) {
         let key = key_of(&id);
+        let before = self.index_bytes();
         if let Some(queue) = outcome.queue() {
             match self.queue_bytes.get_mut(queue) {
                 Some(bytes) => *bytes += outcome.bytes() as u64,
-                None => _ = self.queue_bytes.insert(queue.into(), outcome.bytes() as u64),
+                None => {
+                    self.bytes += queue_entry_bytes(queue);
+                    self.queue_bytes.insert(queue.into(), outcome.bytes() as u64);
+                }
             }
         }
-        self.bytes += outcome.bytes();
-        self.ends.insert((outcome.until, key));
+        self.ends_of(&outcome).insert((outcome.until, key));
         self.keys.insert(&outcome.extras, id);
         self.kept.insert(&outcome.extras, id);
+        self.bytes += self.index_bytes() - before;
+        self.count(&outcome, |sum, bytes| *sum += bytes);
         self.rows.insert(key, outcome);
     }
 
     fn remove(&mut self, id: &JobId) -> Option<Outcome> {
         let key = key_of(id);
         let outcome = self.rows.remove(&key)?;
-        self.bytes -= outcome.bytes();
-        self.ends.remove(&(outcome.until, key));
+        let before = self.index_bytes();
+        self.ends_of(&outcome).remove(&(outcome.until, key));
         self.keys.remove(&outcome.extras, *id);
         self.kept.remove(&outcome.extras, *id);
+        self.bytes -= before - self.index_bytes();
+        self.count(&outcome, |sum, bytes| *sum -= bytes);
         if let Some(queue) = outcome.queue()
             && let Some(bytes) = self.queue_bytes.get_mut(queue)
         {
             *bytes -= outcome.bytes() as u64;
             if *bytes == 0 {
+                self.bytes -= queue_entry_bytes(queue);
                 self.queue_bytes.remove(queue);
             }
         }
         Some(outcome)
+    }
+
+    fn ends_of(&mut self, outcome: &Outcome) -> &mut BTreeSet<(UnixMillis, Key)> {
+        if outcome.extras.get(RESULT).is_some() { &mut self.result_ends } else { &mut self.ends }
+    }
+
+    fn count(&mut self, outcome: &Outcome, change: impl Fn(&mut usize, usize)) {
+        change(&mut self.bytes, outcome.bytes());
+        for (tag, value) in outcome.extras.iter() {
+            if tag == RESULT {
+                change(&mut self.bytes_with_results, outcome.bytes());
+                change(&mut self.result_bytes, value.len());
+            } else if tag == KEPT {
+                change(&mut self.bytes, retained::INDEX_BYTES);
+                change(&mut self.retained_bytes, value.len() + retained::INDEX_BYTES);
+            }
+        }
+    }
+
+    /// Bytes of the keys, and of the tree that each queue with retained jobs has.
+    fn index_bytes(&self) -> usize {
+        self.keys.bytes() + self.kept.queue_count() * (tree_bytes::<(Ctime, JobId)>(0) + 128)
+    }
+
+    /// The outcome that is forgotten next.
+    fn first_end(&self) -> Option<(UnixMillis, JobId)> {
+        self.ends.first().into_iter().chain(self.result_ends.first()).min().map(|(at, (_, id))| (*at, *id))
     }
 
     /// The queues with outcomes whose names begin with `prefix`, and the bytes of those outcomes.
@@ -120,8 +177,22 @@ impl Outcomes {
     }
 
     /// Bytes that all outcomes count against the memory limit.
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.keys.bytes()
+        self.bytes
+    }
+
+    /// The bytes of results, and of retained jobs.
+    pub(super) fn content_bytes(&self) -> (usize, usize) {
+        (self.result_bytes, self.retained_bytes)
+    }
+
+    pub(super) fn evicted_results(&self) -> u64 {
+        self.evicted_results
+    }
+
+    pub(super) fn are_being_purged(&self) -> bool {
+        self.purging.is_running()
     }
 
     /// The job that is over and still has this key to itself.
@@ -134,12 +205,13 @@ impl Outcomes {
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Outcomes { watchers: std::mem::take(&mut self.watchers), ..Outcomes::default() };
+        let (watchers, evicted_results) = (std::mem::take(&mut self.watchers), self.evicted_results);
+        *self = Outcomes { watchers, evicted_results, ..Outcomes::default() };
     }
 
     /// When the next outcome is forgotten.
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.ends.first().map(|(at, _)| *at)
+        self.first_end().map(|(at, _)| at)
     }
 
     /// Outcomes from a place on, in an order that does not change.
@@ -151,12 +223,17 @@ impl Outcomes {
 
     /// Recounts the rows.
     pub(crate) fn audit(&self) -> Result<(), String> {
-        let bytes: usize = self.rows.values().map(Outcome::bytes).sum();
+        let mut again = Outcomes::default();
+        self.rows.values().for_each(|outcome| again.count(outcome, |sum, bytes| *sum += bytes));
+        let queues: usize = self.queue_bytes.keys().map(|queue| queue_entry_bytes(queue)).sum();
+        let bytes = again.bytes + queues + self.index_bytes();
         let keys = self.rows.values().filter(|outcome| mark_of(&outcome.extras).is_some()).count();
         if keys != self.keys.len() {
             return Err(format!("{keys} outcomes have keys, {} keys are known", self.keys.len()));
         }
-        if bytes != self.bytes || self.rows.len() != self.ends.len() {
+        if (bytes, again.content_bytes()) != (self.bytes, self.content_bytes())
+            || self.rows.len() != self.ends.len() + self.result_ends.len()
+        {
             return Err(format!(
                 "{} outcomes hold {bytes} bytes, {} are accounted",
                 self.rows.len(),
@@ -233,7 +310,7 @@ impl Store {
 
     fn record_wanted_outcome(&mut self, index: JobIndex, why: EndReason) {
         let job = &self.jobs[index];
-        let (id, extras) = (job.id, self.jobs.extras(job));
+        let (id, extras) = (job.id, self.jobs.extras_at(index));
         let is_waited_for = self.outcomes.is_watched(id);
         if mark_of(extras).is_some() {
             // The next job with this key must not get the same ID.
@@ -243,7 +320,15 @@ impl Store {
         if keep.is_none() && result.is_none() && !is_waited_for {
             return;
         }
+        if why == EndReason::Purged
+            && !is_waited_for
+            && self.window_left(index).is_none()
+            && !self.has_room_for_purged_outcomes()
+        {
+            return;
+        }
         let mut outcome = self.end_now(why, result);
+        self.note_purge(index, why, &mut outcome);
         self.note_key(index, &mut outcome);
         self.note_queue(index, &mut outcome);
         if keep.is_some() {
@@ -254,7 +339,7 @@ impl Store {
 
     /// How long the job's outcome is to stay, if its producer said so.
     pub(crate) fn keep_of(&self, index: JobIndex) -> Option<Millis> {
-        let keep = self.jobs.extras(&self.jobs[index]).number(KEEP).map(Millis);
+        let keep = self.jobs.extras_at(index).number(KEEP).map(Millis);
         keep.max(self.window_left(index))
     }
 
@@ -262,14 +347,14 @@ impl Store {
     fn window_left(&self, index: JobIndex) -> Option<Millis> {
         let job = &self.jobs[index];
         // A job that ends before its commit leaves its key free.
-        let extras = Some(self.jobs.extras(job)).filter(|extras| extras.get(PREPARED).is_none())?;
-        let window = Millis(extras.number(WINDOW)?);
+        let extras = self.jobs.extras_at(index);
+        let window = Millis(extras.number(WINDOW).filter(|_| extras.get(PREPARED).is_none())?);
         Some((job.ctime.millis() + window).since(self.rt.now)).filter(|left| *left > Millis(0))
     }
 
     /// Notes in the job's outcome which key it has, if that stays taken.
     pub(crate) fn note_key(&self, index: JobIndex, outcome: &mut Extras<'static>) {
-        let extras = self.jobs.extras(&self.jobs[index]);
+        let extras = self.jobs.extras_at(index);
         if let (Some(left), Some(key)) = (self.window_left(index), extras.get(KEY)) {
             outcome.set(KEY, key);
             outcome.set(WINDOW, &left.0.to_le_bytes());
@@ -292,9 +377,8 @@ impl Store {
     }
 
     fn end_now(&self, why: EndReason, result: Option<&[u8]>) -> Extras<'static> {
-        let mut outcome = Extras::NONE;
-        outcome.set(ENDED, why.word().as_bytes());
-        outcome.set(ENDED_AT, &self.rt.now.0.to_le_bytes());
+        let mut outcome =
+            Extras::of(&[(ENDED, why.word().as_bytes()), (ENDED_AT, &self.rt.now.0.to_le_bytes())]);
         if let Some(result) = result {
             outcome.set(RESULT, result);
         }
@@ -309,9 +393,11 @@ impl Store {
                 return;
             };
             let mut more = known.extras.clone();
+            more.remove(RESULT_DROPPED);
             more.set(RESULT, result);
             (until, extras) = (until.max(known.until), more);
         }
+        self.make_room_for_result(&mut extras);
         self.put_outcome(id, until, extras);
         if self.outcomes.is_watched(id) {
             self.emit(Event::JobEnded(id));
@@ -345,6 +431,7 @@ impl Store {
         }
         if is_new {
             self.put_outcome(id, until.max(known_until), merged);
+            self.purge_adopted_outcome(id);
             if self.outcomes.is_watched(id) {
                 self.emit(Event::JobEnded(id));
             }
@@ -357,11 +444,13 @@ impl Store {
         self.end_reasons.insert(with_reason(id, why), self.rt.now);
     }
 
-    /// Takes up an outcome from the append-only file.
+    /// Takes up an outcome from the append-only file. The last record of a job counts, also if it has expired.
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         if until > self.rt.now {
             self.insert_outcome(id, Outcome { until, extras: extras.to_static() });
             self.rt.work_by(until);
+        } else {
+            self.remove_outcome(&id);
         }
     }
 
@@ -371,23 +460,20 @@ impl Store {
         self.outcomes.insert(id, outcome);
     }
 
-    fn remove_outcome(&mut self, id: &JobId) {
-        if let Some(outcome) = self.outcomes.remove(id) {
-            self.tenants_lose_outcome(&outcome);
-        }
+    fn remove_outcome(&mut self, id: &JobId) -> Option<Outcome> {
+        let outcome = self.outcomes.remove(id)?;
+        self.tenants_lose_outcome(&outcome);
+        Some(outcome)
     }
 
     /// Forgets the outcomes whose time is over.
     pub(super) fn expire_outcomes(&mut self) {
         const OUTCOMES_PER_ADVANCE: usize = 1000;
         for _ in 0..OUTCOMES_PER_ADVANCE {
-            match self.outcomes.ends.first() {
-                Some((until, (_, id))) if *until <= self.rt.now => {
-                    let id = *id;
-                    self.remove_outcome(&id);
-                }
-                _ => return,
-            }
+            let Some((_, id)) = self.outcomes.first_end().filter(|(until, _)| *until <= self.rt.now) else {
+                return;
+            };
+            self.remove_outcome(&id);
         }
     }
 

@@ -19,6 +19,7 @@ pub(crate) mod traffic;
 
 use std::iter;
 
+use super::heap::block_bytes;
 use super::job::Job;
 use super::job_table::JobTable;
 use super::job_table::groups::GroupId;
@@ -96,6 +97,24 @@ impl Queue {
             acknowledged: 0,
             seldom: None,
         }
+    }
+
+    /// What it counts against the memory limit beyond its record, its policy and the entries of its jobs.
+    #[inline]
+    pub(super) fn heap_bytes(&self) -> usize {
+        let is_plain = self.discipline.is_none() && self.traffic.is_none() && self.seldom.is_none();
+        self.lanes.spare_bytes() + if is_plain && self.line.is_empty() { 0 } else { self.bytes_of_parts() }
+    }
+
+    #[inline(never)]
+    fn bytes_of_parts(&self) -> usize {
+        /// With its lists of nodes, and the queue's timer.
+        const TRAFFIC_BYTES: usize = block_bytes(size_of::<Traffic>()) + 256;
+        const LINE_BYTES: usize = 96;
+        self.discipline.as_ref().map_or(0, |discipline| discipline.heap_bytes())
+            + self.traffic.as_ref().map_or(0, |_| TRAFFIC_BYTES)
+            + self.seldom.as_ref().map_or(0, |_| block_bytes(size_of::<Seldom>()))
+            + if self.line.is_empty() { 0 } else { LINE_BYTES }
     }
 
     /// Counts the end of one of its jobs. A queue of which jobs were lost can be looked at for a while.
@@ -301,7 +320,7 @@ impl Queue {
     #[cold]
     #[inline(never)]
     fn push_by_priority(&mut self, jobs: &mut JobTable, job: JobIndex) -> bool {
-        let extras = jobs.extras(&jobs[job]);
+        let extras = jobs.extras_at(job);
         let is_plain = extras.get(PRIORITY).is_none() && extras.get(PLACE).is_none();
         if is_plain && self.discipline.as_ref().is_some_and(|discipline| discipline.is_needless()) {
             self.discipline = None;

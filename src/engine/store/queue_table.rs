@@ -73,7 +73,10 @@ pub(crate) struct QueueTable {
     index: HashTable<QueueId>,
     hasher: FixedState,
     queues: usize,
+    /// Without the heap bytes of `changing`.
     bytes: usize,
+    /// The queue that was last borrowed for a change. It is counted anew when the next one is.
+    changing: QueueId,
     idle: BTreeSet<(UnixMillis, QueueId)>,
     prefixes: Prefixes,
     scan_order: ScanOrder,
@@ -99,6 +102,7 @@ impl QueueTable {
             hasher: FixedState::with_seed(seed),
             queues: 0,
             bytes: 0,
+            changing: QueueId::NONE,
             idle: BTreeSet::new(),
             prefixes: Prefixes::default(),
             scan_order: ScanOrder::default(),
@@ -114,8 +118,28 @@ impl QueueTable {
     }
 
     /// Accounted bytes of all names and queues, without the entries for jobs.
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.prefixes.bytes() + self.scan_order.bytes()
+        self.bytes + self.heap_bytes_of(self.changing) + self.prefixes.bytes() + self.scan_order.bytes()
+    }
+
+    #[inline]
+    fn heap_bytes_of(&self, id: QueueId) -> usize {
+        self.slot(id.0 as usize).map_or(0, |(_, queue)| queue.heap_bytes())
+    }
+
+    /// Must precede every change of a queue.
+    #[inline]
+    fn begin_change(&mut self, id: QueueId) {
+        if self.changing != id {
+            self.change_another(id);
+        }
+    }
+
+    #[inline(never)]
+    fn change_another(&mut self, id: QueueId) {
+        self.bytes = self.bytes + self.heap_bytes_of(self.changing) - self.heap_bytes_of(id);
+        self.changing = id;
     }
 
     /// One more than the highest name ever in use: the end of a scan.
@@ -151,6 +175,7 @@ impl QueueTable {
     }
 
     pub(crate) fn queue_mut(&mut self, id: QueueId) -> Option<&mut Queue> {
+        self.begin_change(id);
         self.entry_mut(id).queue.as_deref_mut()
     }
 
@@ -214,7 +239,9 @@ impl QueueTable {
     }
 
     /// The name's queue, made if it does not exist.
+    #[inline]
     pub(crate) fn open(&mut self, id: QueueId, now: UnixMillis) -> &mut Queue {
+        self.begin_change(id);
         if self.entry_mut(id).queue.is_none() {
             self.create_queue(id, now);
         }
@@ -296,6 +323,7 @@ impl QueueTable {
     }
 
     fn remove_queue(&mut self, id: QueueId) {
+        self.begin_change(id);
         let Some(queue) = self.entry_mut(id).queue.take() else { return };
         debug_assert!(queue.is_unused());
         self.idle.remove(&(queue.idle_check, id));
@@ -361,7 +389,7 @@ impl QueueTable {
                 None => {}
                 Some(queue) => {
                     queues += 1;
-                    bytes += QUEUE_BYTES;
+                    bytes += QUEUE_BYTES + queue.heap_bytes();
                     let watched = self.idle.contains(&(queue.idle_check, id));
                     if watched == queue.idle_check.is_never() || (queue.is_unused() && !watched) {
                         return Err(format!("queue {slot}: removal is not watched"));
@@ -369,7 +397,8 @@ impl QueueTable {
                 }
             }
         }
-        let counted = (self.index.len(), self.queues, self.bytes, self.free.len());
+        let counted =
+            (self.index.len(), self.queues, self.bytes + self.heap_bytes_of(self.changing), self.free.len());
         let exist = (names, queues, bytes, self.entries.len() - names);
         if counted == exist {
             Ok(())

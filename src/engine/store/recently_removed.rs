@@ -79,6 +79,13 @@ impl RecentlyRemoved {
         fresh || (age < self.lifetime && self.old.contains(&mark))
     }
 
+    /// Gives the memory back if all IDs have expired.
+    pub(super) fn release_expired(&mut self, now: UnixMillis) {
+        if self.bytes > 0 && now.since(self.since).0 >= 2 * self.lifetime.0 {
+            self.clear();
+        }
+    }
+
     /// Forgets all of them, and gives their memory back.
     pub(crate) fn clear(&mut self) {
         let empty = HashSet::with_hasher(self.young.hasher().clone());

@@ -138,6 +138,10 @@ impl Store {
         self.account_for(index);
         self.restore_flags(index, flags);
         self.hold_group_places(index);
+        self.share_restored_body(index);
+        if self.jobs[index].has_extras() {
+            self.reserve_memory_for(index);
+        }
         self.restoring.set_queued(index, queued);
     }
 
@@ -250,6 +254,8 @@ impl Store {
         // The queues have seen the groups as they are now.
         self.jobs.groups_mut().take_changed();
         self.pauses_were_restored();
+        self.memory.seen_bodies.clear();
+        self.resume_purging_outcomes();
         self.emit(Event::Lifecycle(Lifecycle::Restored));
 
         queued.len() as u64

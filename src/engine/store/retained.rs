@@ -1,8 +1,10 @@
 //! Retained jobs: the bodies that queues with `keep-body yes` keep in the outcomes of finished jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use super::Store;
+use super::heap::tree_entry_bytes;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PRIORITY};
 use crate::types::{Ctime, EndReason, Extras, Filter, JobId};
@@ -11,6 +13,11 @@ use crate::types::{Ctime, EndReason, Extras, Filter, JobId};
 const LONGEST_BODY: usize = 128 * 1024;
 
 const LONGEST_NAME: usize = 32 * 1024;
+
+/// What a retained job counts against the memory limit for its entry in the index.
+pub(super) const INDEX_BYTES: usize = tree_entry_bytes::<(Ctime, JobId)>();
+/// The same with what its outcome stores beside body, attributes and queue.
+pub(super) const RETAINED_BYTES: usize = INDEX_BYTES + 30;
 
 /// What the keys of jobs begin with that were delivered again into their own queue. They are not kept once more.
 pub(crate) const AGAIN: &[u8] = b"again ";
@@ -85,6 +92,17 @@ impl KeptIndex {
         }
     }
 
+    /// How many queues have retained jobs.
+    pub(super) fn queue_count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether a queue whose name begins so has retained jobs.
+    pub(super) fn has_prefix(&self, prefix: &[u8]) -> bool {
+        let mut from = self.0.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        from.next().is_some_and(|(queue, _)| queue.starts_with(prefix))
+    }
+
     pub(crate) fn range(&self, queue: &[u8], from: Ctime, to: Ctime) -> impl Iterator<Item = JobId> {
         let first = (from, JobId::from_bytes([0; 24]));
         let jobs = self.0.get(queue).into_iter().flat_map(move |jobs| jobs.range(first..));
@@ -101,9 +119,9 @@ impl Store {
         let Some(queue) = self.queue_name_of(job).filter(|queue| is_kept && fits(queue)) else {
             return;
         };
-        let extras = self.jobs.extras(job);
-        let key = extras.get(KEY).and_then(|key| key.get(KEY_MARK_LEN..)).unwrap_or_default();
-        if !self.policy(job.queue).keep_body || key.starts_with(AGAIN) {
+        let extras = self.jobs.extras_at(index);
+        let key = || extras.get(KEY).and_then(|key| key.get(KEY_MARK_LEN..)).unwrap_or_default();
+        if !self.policy(job.queue).keep_body || key().starts_with(AGAIN) || self.is_purged(job) {
             return;
         }
         let attributes = extras.get(ATTRIBUTES).unwrap_or_default();

@@ -1,5 +1,7 @@
 //! The logical clock from which grouped jobs get their sequence numbers, and deliveries their tokens.
 
+use std::collections::BTreeSet;
+
 use super::Store;
 use super::phase::Phase;
 use crate::engine::api::policy::values::GroupOrder;
@@ -35,10 +37,8 @@ impl Store {
     /// Whether the job names a group, and has no place in the group yet.
     #[inline]
     pub(crate) fn lacks_place(&self, index: JobIndex) -> bool {
-        let job = &self.jobs[index];
-        job.has_extras()
-            && self.jobs.extras(job).get(GROUP).is_some()
-            && self.jobs.extras(job).get(PLACE).is_none()
+        let extras = self.jobs.extras_at(index);
+        !extras.is_empty() && extras.get(GROUP).is_some() && extras.get(PLACE).is_none()
     }
 
     /// Puts a job behind all jobs of its group that this node has heard of.
@@ -52,15 +52,14 @@ impl Store {
     /// it is delayed or prepared.
     pub(super) fn hold_group_places(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        let extras = self.jobs.extras(job);
-        let (Some(targets), Some(group), Some(place)) =
-            (extras.get(TARGETS), extras.get(GROUP), extras.number(PLACE))
-        else {
-            return;
-        };
+        let extras = self.jobs.extras_at(index);
+        let Some(targets) = extras.get(TARGETS) else { return };
+        let (Some(group), Some(place)) = (extras.get(GROUP), extras.number(PLACE)) else { return };
         let (id, targets, group) = (job.id, targets.to_vec(), group.to_vec());
         self.release_group_places(index);
-        for (queue, _) in Pairs::new(&targets) {
+        // A list from another node may name a queue twice.
+        let mut seen = BTreeSet::new();
+        for (queue, _) in Pairs::new(&targets).filter(|(queue, _)| seen.insert(*queue)) {
             let queue = self.queues.intern(queue);
             self.queues.retain(queue);
             let position = self.jobs.groups().group(queue, &group).position(place, &id);
@@ -84,7 +83,7 @@ impl Store {
     /// The highest token of a job that this node knows; 0 if it knows none.
     pub(crate) fn last_token_of(&self, index: JobIndex) -> u64 {
         let job = &self.jobs[index];
-        let extras = self.jobs.extras(job);
+        let extras = self.jobs.extras_at(index);
         let known = extras.number(TOKEN).unwrap_or(0);
         let policy = self.policy(job.queue);
         let is_remembered = policy.group_order == GroupOrder::Strict && policy.group_in_flight == 1;

@@ -143,6 +143,7 @@ impl Server {
         info.cpu = CpuFacts::default();
         let nodes = node_counts(&self.engine.known_nodes());
         admin::node_metrics(&MetricsSource { info, leaving: self.engine.is_leaving(), nodes, http: &http })
+            + &admin::memory_metrics(&self.engine.memory_parts())
             + &admin::schedule_metrics(self.engine.refused_scheduled_jobs())
             + &admin::tls_metrics(self.certificates.expiry())
     }

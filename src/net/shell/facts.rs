@@ -26,7 +26,7 @@ impl Server {
             memory: self.memory_facts(used),
             ..self.counts()
         };
-        let text = admin::render(&source, args.iter().skip(1));
+        let text = admin::render_with(&source, Some(&self.engine.memory_parts()), args.iter().skip(1));
         self.reply(slot, Value::bulk(text));
     }
 

@@ -72,6 +72,7 @@ impl Purges {
     ) {
         self.needed = self.begun + 1;
         store.rt.work_by(store.rt.now);
+        store.purge_outcomes(name);
         let mut has_backlog = false;
         for queue in store.queues.matching(name) {
             has_backlog |= self.purge_queue(store, replicator, queue, out);

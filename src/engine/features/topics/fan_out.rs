@@ -29,13 +29,12 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::Due;
+use crate::engine::store::memory::bodies::SHARED_FROM;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, Span32, UnixMillis};
 
-/// Bodies from this length on lie in memory once for all jobs that were made of one.
-const SHARED_FROM: usize = 64;
 /// How many jobs that missed a binding one piece of the pass hands off.
 const MOST_AT_ONCE: usize = 200;
 /// After what time the pass is repeated if it has met jobs that it could not hand off yet.

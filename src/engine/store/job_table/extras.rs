@@ -1,70 +1,181 @@
-//! The side table for what only some jobs have. A flag in the job's record says that there is a row, so that a job without
-//! extras costs no look-up.
+//! The side table for what only some jobs have, by slot. A flag in the job's record says that there is a row, so that a job
+//! without extras costs no lookup.
+//!
+//! A job has a list of its own, or two bytes that name a list which it shares with other jobs.
+
+use std::hash::BuildHasher as _;
+use std::num::NonZeroU32;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
 
+use super::common_lists::{CommonLists, ListId};
 use super::groups::GroupIndex;
 use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::heap::{block_bytes, table_entry_bytes};
 use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::key_index::KeyIndex;
-use crate::types::extras::{DEAD_LETTER, KEY};
-use crate::types::{Extras, JobId, KeyMark};
+use crate::engine::store::key_index::mark_of;
+use crate::engine::store::sharded::{Hashed, ShardedTable};
+use crate::engine::store::slot_map::SlotMap;
+use crate::types::extras::{
+    BACKOFF, COMMITTED, DEAD_LETTER, FIRST_DELAY, KEEP, KEY, MAX_DELIVERIES, PLACE, PREPARED, PRIORITY,
+    STAYS, TARGET_TTLS, TARGETS, TIMEOUTS,
+};
+use crate::types::{Extras, KeyMark};
 
 /// The extras of all jobs that have any.
 #[derive(Debug)]
 pub(super) struct ExtrasTable {
-    rows: HashMap<JobId, Extras<'static>, FixedState>,
-    bytes: usize,
+    own: SlotMap<Extras<'static>>,
+    /// Bytes of the lists in `own`.
+    own_bytes: usize,
+    common: SlotMap<ListId>,
+    lists: CommonLists,
+    /// What jobs will need in addition when they fan out or end (`memory/reservations.rs`).
+    reservations: SlotMap<NonZeroU32>,
+    reserved: usize,
     /// How many of the jobs are dead letters.
     dead_letters: usize,
-    /// Those that have keys.
-    keys: KeyIndex,
+    keys: ShardedTable<Keyed>,
     pub(super) groups: GroupIndex,
+    hasher: FixedState,
+    /// Everything above, in bytes. Every new job asks for it.
+    bytes: usize,
+}
+
+/// A job with a key. Two jobs have the same key only after a partition, or while one replaces the other.
+#[derive(Debug)]
+struct Keyed {
+    hash: u32,
+    job: JobIndex,
+}
+
+impl Hashed for Keyed {
+    fn hash(&self) -> u32 {
+        self.hash
+    }
+}
+
+/// What the table must know of a list, read in one pass.
+#[derive(Default)]
+struct Summary {
+    key: Option<KeyMark>,
+    has_place: bool,
+    is_dead_letter: bool,
+    /// Other jobs are unlikely to have the same list.
+    is_individual: bool,
+}
+
+impl Summary {
+    fn of(extras: &Extras<'_>) -> Summary {
+        let mut summary = Summary::default();
+        for (tag, _) in extras.iter() {
+            match tag {
+                PRIORITY | KEEP | MAX_DELIVERIES | BACKOFF | TIMEOUTS | TARGETS | TARGET_TTLS | STAYS
+                | PREPARED | COMMITTED | FIRST_DELAY => continue,
+                KEY => summary.key = mark_of(extras),
+                PLACE => summary.has_place = true,
+                DEAD_LETTER => summary.is_dead_letter = true,
+                _ => {}
+            }
+            summary.is_individual = true;
+        }
+        summary
+    }
 }
 
 impl ExtrasTable {
-    pub(super) fn new(seed: u64) -> ExtrasTable {
-        let rows = HashMap::with_hasher(FixedState::with_seed(seed));
-        let groups = GroupIndex::new(FixedState::with_seed(seed));
-        ExtrasTable { rows, bytes: 0, dead_letters: 0, keys: KeyIndex::default(), groups }
+    pub(super) fn new(hasher: FixedState) -> ExtrasTable {
+        ExtrasTable {
+            own: SlotMap::default(),
+            own_bytes: 0,
+            common: SlotMap::default(),
+            lists: CommonLists::new(hasher.clone()),
+            reservations: SlotMap::default(),
+            reserved: 0,
+            dead_letters: 0,
+            keys: ShardedTable::default(),
+            groups: GroupIndex::new(hasher.clone()),
+            hasher,
+            bytes: 0,
+        }
     }
 
-    pub(super) fn of(&self, job: &Job) -> &Extras<'static> {
-        if job.flags.contains(JobFlags::EXTRAS) { &self.rows[&job.id] } else { &Extras::NONE }
+    #[inline]
+    pub(super) fn at(&self, index: JobIndex) -> &Extras<'static> {
+        match self.own.get(index) {
+            Some(extras) => extras,
+            None => self.common.get(index).map_or(&Extras::NONE, |id| self.lists.get(*id)),
+        }
     }
 
-    /// Replaces what the job has.
+    /// Replaces what the job has. Its reservation ends with its last extra.
     #[inline(never)]
     pub(super) fn set(&mut self, job: &mut Job, index: JobIndex, extras: Extras<'static>) {
-        let old = self.take(job);
-        self.groups.follow(job, index, &old, &extras);
-        if !extras.is_empty() {
+        let old = self.at(index);
+        let (before, after) = (Summary::of(old), Summary::of(&extras));
+        if before.has_place || after.has_place {
+            let (old, new) = (self.groups.member(job, index, old), self.groups.member(job, index, &extras));
+            self.groups.replace(old, new);
+        }
+        if before.key != after.key {
+            if let Some(hash) = before.key.map(|key| self.hash(key)) {
+                self.keys.remove(hash, |keyed| keyed.job == index);
+            }
+            if let Some(hash) = after.key.map(|key| self.hash(key)) {
+                self.keys.insert(Keyed { hash, job: index });
+            }
+        }
+        self.dead_letters += usize::from(after.is_dead_letter);
+        self.dead_letters -= usize::from(before.is_dead_letter);
+        if job.has_extras() {
+            self.remove_list(index);
+        }
+        if extras.is_empty() {
+            job.flags.remove(JobFlags::EXTRAS);
+            self.reserve(index, 0);
+        } else {
             job.flags.insert(JobFlags::EXTRAS);
-
-            self.bytes += row_bytes(&extras);
-            self.dead_letters += usize::from(extras.get(DEAD_LETTER).is_some());
-            self.keys.insert(&extras, job.id);
-            self.rows.insert(job.id, extras);
+            self.insert_list(index, extras, after.is_individual);
+            self.sum_up();
         }
     }
 
-    fn take(&mut self, job: &mut Job) -> Extras<'static> {
-        if !job.has_extras() {
-            return Extras::NONE;
+    fn insert_list(&mut self, index: JobIndex, extras: Extras<'static>, is_individual: bool) {
+        match if is_individual { Err(extras) } else { self.lists.retain(extras) } {
+            Ok(id) => _ = self.common.insert(index, id),
+            Err(extras) => {
+                self.own_bytes += block_bytes(extras.bytes().len());
+                self.own.insert(index, extras);
+            }
         }
-        job.flags.remove(JobFlags::EXTRAS);
-        let extras = self.rows.remove(&job.id).expect("the flag says that there is a row");
-        self.bytes -= row_bytes(&extras);
-        self.dead_letters -= usize::from(extras.get(DEAD_LETTER).is_some());
-        self.keys.remove(&extras, job.id);
-        extras
+    }
+
+    fn remove_list(&mut self, index: JobIndex) {
+        match self.own.remove(index) {
+            Some(extras) => self.own_bytes -= block_bytes(extras.bytes().len()),
+            None => self.lists.release(self.common.remove(index).expect("the flag says that there is a row")),
+        }
+    }
+
+    /// Replaces the reservation of a job that has extras.
+    pub(super) fn reserve(&mut self, index: JobIndex, bytes: usize) {
+        let new = NonZeroU32::new(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let old = match new {
+            Some(new) => self.reservations.insert(index, new),
+            None => self.reservations.remove(index),
+        };
+        self.reserved += new.map_or(0, |bytes| bytes.get() as usize);
+        self.reserved -= old.map_or(0, |bytes| bytes.get() as usize);
+        self.sum_up();
+    }
+
+    fn sum_up(&mut self) {
+        let lists = self.own.bytes() + self.own_bytes + self.common.bytes() + self.lists.bytes();
+        self.bytes = lists + self.keys.len() * table_entry_bytes::<Keyed>() + self.reserved_bytes();
     }
 
     pub(super) fn clear(&mut self) {
-        self.rows = HashMap::with_hasher(self.rows.hasher().clone());
-        (self.bytes, self.dead_letters, self.keys) = (0, 0, KeyIndex::default());
-        self.groups = GroupIndex::new(self.rows.hasher().clone());
+        *self = ExtrasTable::new(self.hasher.clone());
     }
 
     /// Whether any job is a dead letter.
@@ -72,43 +183,47 @@ impl ExtrasTable {
         self.dead_letters > 0
     }
 
-    /// The jobs with this key.
-    pub(super) fn with_key(&self, key: KeyMark) -> impl Iterator<Item = JobId> {
-        self.keys.jobs(key)
+    /// The jobs with this key, in no order.
+    pub(super) fn with_key(&self, key: KeyMark) -> impl Iterator<Item = JobIndex> {
+        let alike = self.keys.with_hash(self.hash(key)).map(|keyed| keyed.job);
+        alike.filter(move |job| mark_of(self.at(*job)) == Some(key))
     }
 
-    /// What all rows count against the memory limit.
+    fn hash(&self, key: KeyMark) -> u32 {
+        self.hasher.hash_one(u128::from_le_bytes(key.0)) as u32
+    }
+
+    /// What the table counts against the memory limit, reservations included.
+    #[inline]
     pub(super) fn bytes(&self) -> usize {
-        self.bytes + self.keys.bytes()
+        self.bytes + self.groups.bytes()
+    }
+
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.reservations.bytes() + self.reserved
     }
 
     /// Recounts the rows; `jobs` are all jobs that there are.
-    pub(super) fn audit<'a>(&self, jobs: impl Iterator<Item = &'a Job>) -> Result<(), String> {
-        let (mut rows, mut bytes, mut keys) = (0, 0, 0);
-        for job in jobs.filter(|job| job.flags.contains(JobFlags::EXTRAS)) {
-            let Some(extras) = self.rows.get(&job.id) else {
-                return Err(format!("{} lacks its extras", job.id));
-            };
-            (rows, bytes) = (rows + 1, bytes + row_bytes(extras));
-            keys += usize::from(extras.get(KEY).is_some());
+    pub(super) fn audit<'a>(&self, jobs: impl Iterator<Item = (JobIndex, &'a Job)>) -> Result<(), String> {
+        let (mut rows, mut keys, mut reserved) = (0, 0, 0);
+        for (index, job) in jobs.filter(|(_, job)| job.has_extras()) {
+            let key = mark_of(self.at(index));
+            if self.at(index).is_empty() || key.is_some_and(|key| self.with_key(key).all(|job| job != index))
+            {
+                return Err(format!("{} lacks its extras, or is not found by its key", job.id));
+            }
+            rows += 1;
+            keys += usize::from(key.is_some());
+            reserved += self.reservations.get(index).map_or(0, |bytes| bytes.get() as usize);
         }
-        if keys != self.keys.len() {
-            return Err(format!("{keys} jobs have keys, {} keys are known", self.keys.len()));
-        }
-        if (rows, bytes) != (self.rows.len(), self.bytes) {
-            return Err(format!(
-                "{rows} jobs have {bytes} bytes of extras, {} rows with {} bytes exist",
-                self.rows.len(),
-                self.bytes
-            ));
+        self.lists.audit(self.common.iter().map(|(_, id)| *id))?;
+        let own_bytes = self.own.iter().map(|(_, extras)| block_bytes(extras.bytes().len())).sum();
+        let exist = (rows, keys, reserved, own_bytes);
+        let all_rows = self.own.iter().count() + self.common.iter().count();
+        let counted = (all_rows, self.keys.len(), self.reserved, self.own_bytes);
+        if exist != counted {
+            return Err(format!("extras: rows, keys, reserved, bytes: {counted:?} counted, {exist:?} exist"));
         }
         Ok(())
     }
-}
-
-/// The entry in the table, which fills 7/16 to 7/8 of its places, and the block of the list.
-fn row_bytes(extras: &Extras<'_>) -> usize {
-    size_of::<(JobId, Extras<'_>)>() * 3 / 2
-        + (extras.bytes().len() + 8).next_multiple_of(16)
-        + GroupIndex::bytes_for(extras)
 }

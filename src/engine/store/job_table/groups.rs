@@ -4,12 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher as _;
-use std::ops::RangeInclusive;
 
 use foldhash::fast::FixedState;
 
+use super::member_set::{MEMBER_BYTES, MemberSet, Position};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::heap::table_entry_bytes;
 use crate::engine::store::job::Job;
+use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::extras::{DEAD_LETTER, GROUP, PLACE};
 use crate::types::{Extras, JobId};
 
@@ -35,13 +37,21 @@ impl Member {
     pub(crate) fn of(self, job: JobIndex) -> Member {
         Member { job, ..self }
     }
+
+    /// Where it stands among the members of its group.
+    pub(crate) fn position(self) -> Position {
+        (self.place, self.tie, self.job)
+    }
 }
 
 impl GroupId {
-    /// All members that the group can have.
-    pub(crate) fn range(self) -> RangeInclusive<Member> {
-        let first = Member { group: self, place: 0, tie: 0, job: JobIndex(0) };
-        first..=Member { group: self, place: u64::MAX, tie: u64::MAX, job: JobIndex(u32::MAX) }
+    /// The member at a position.
+    pub(crate) fn member_at(self, (place, tie, job): Position) -> Member {
+        Member { group: self, place, tie, job }
+    }
+
+    pub(crate) fn hash(self) -> u32 {
+        self.name[0] ^ self.queue.0.wrapping_mul(self.name[1] | 1)
     }
 
     /// Where a job stands in the group, whether this node holds the job or not: earlier jobs are less, the job itself is not.
@@ -51,14 +61,29 @@ impl GroupId {
     }
 }
 
-/// What a member counts against the memory limit: an entry here and one in its queue, in trees that are half full.
-const MEMBER_BYTES: usize = 4 * size_of::<Member>();
+/// About what a job that is alone in its group counts against the memory limit, here and in its queue.
+pub(crate) const GROUPED_JOB_BYTES: usize = 500;
+
+/// A group that has members.
+#[derive(Debug)]
+struct Group {
+    id: GroupId,
+    members: MemberSet,
+}
+
+impl Hashed for Group {
+    fn hash(&self) -> u32 {
+        self.id.hash()
+    }
+}
 
 /// The members of all groups.
 #[derive(Debug)]
 pub(crate) struct GroupIndex {
     hasher: FixedState,
-    members: BTreeSet<Member>,
+    groups: ShardedTable<Group>,
+    /// What the groups count against the memory limit.
+    bytes: usize,
     /// The members that this node has let go to workers, now or earlier.
     begun: BTreeSet<Member>,
     /// Groups that have lost a member, or got one that is not their last.
@@ -72,7 +97,8 @@ impl GroupIndex {
     pub(super) fn new(hasher: FixedState) -> GroupIndex {
         GroupIndex {
             hasher,
-            members: BTreeSet::new(),
+            groups: ShardedTable::default(),
+            bytes: 0,
             begun: BTreeSet::new(),
             changed: Vec::new(),
             placeholders: BTreeMap::new(),
@@ -87,21 +113,27 @@ impl GroupIndex {
 
     /// A job with these extras as a member of its group. A dead letter is no member, and keeps its place for its return.
     pub(super) fn member(&self, job: &Job, index: JobIndex, extras: &Extras<'_>) -> Option<Member> {
-        let place = extras.number(PLACE).filter(|_| extras.get(DEAD_LETTER).is_none())?;
-        let group = self.group(job.queue, extras.get(GROUP)?);
-        Some(Member { job: index, ..group.position(place, &job.id) })
+        let (mut name, mut place) = (None, None);
+        for (tag, value) in extras.iter() {
+            match tag {
+                GROUP => name = name.or(Some(value)),
+                PLACE => place = place.or(Some(value)),
+                DEAD_LETTER => return None,
+                _ => {}
+            }
+        }
+        let place = u64::from_le_bytes(place?.try_into().ok()?);
+        Some(self.group(job.queue, name?).position(place, &job.id).of(index))
     }
 
-    /// The extras of a job change.
-    pub(super) fn follow(&mut self, job: &Job, index: JobIndex, old: &Extras<'_>, new: &Extras<'_>) {
-        let (old, new) = (self.member(job, index, old), self.member(job, index, new));
+    /// The extras of a job change, and with them what it is in its group.
+    pub(super) fn replace(&mut self, old: Option<Member>, new: Option<Member>) {
         if old == new {
             return;
         }
         if let Some(old) = old {
-            self.members.remove(&old);
+            self.remove(old);
             self.begun.remove(&old);
-            self.changed.push(old.group);
         }
         if let Some(new) = new {
             self.insert(new);
@@ -109,17 +141,43 @@ impl GroupIndex {
     }
 
     fn insert(&mut self, new: Member) {
-        if new.place <= self.last_place && self.members.range(new..=*new.group.range().end()).next().is_some()
-        {
-            self.changed.push(new.group);
+        let id = new.group;
+        match self.groups.find_mut(id.hash(), |group| group.id == id) {
+            Some(group) => {
+                self.bytes += MEMBER_BYTES;
+                if !group.members.insert(new.position()) {
+                    self.changed.push(id);
+                }
+            }
+            None => {
+                self.bytes += table_entry_bytes::<Group>();
+                self.groups.insert(Group { id, members: MemberSet::One(new.position()) });
+            }
         }
-        self.members.insert(new);
         self.last_place = self.last_place.max(new.place);
+    }
+
+    fn remove(&mut self, old: Member) {
+        let id = old.group;
+        let group = self.groups.find_mut(id.hash(), |group| group.id == id).expect("a member has its group");
+        group.members.remove(old.position());
+        if group.members.first().is_some() {
+            self.bytes -= MEMBER_BYTES;
+        } else {
+            self.bytes -= table_entry_bytes::<Group>();
+            self.groups.remove(id.hash(), |group| group.id == id);
+        }
+        self.changed.push(id);
+    }
+
+    fn members(&self, id: GroupId) -> Option<&MemberSet> {
+        self.groups.find(id.hash(), |group| group.id == id).map(|group| &group.members)
     }
 
     /// A job for a topic holds its place in a group of a bound queue, until it has become a job there.
     pub(crate) fn add_placeholder(&mut self, member: Member) {
         self.insert(member);
+        self.bytes += 2 * size_of::<Member>();
         self.placeholders.entry(member.job).or_default().push(member);
     }
 
@@ -127,8 +185,8 @@ impl GroupIndex {
     pub(crate) fn take_placeholders(&mut self, job: JobIndex) -> Vec<Member> {
         let placeholders = self.placeholders.remove(&job).unwrap_or_default();
         for member in &placeholders {
-            self.members.remove(member);
-            self.changed.push(member.group);
+            self.remove(*member);
+            self.bytes -= 2 * size_of::<Member>();
         }
         placeholders
     }
@@ -144,17 +202,21 @@ impl GroupIndex {
 
     /// Whether the group has members. Without members its queue may be gone.
     pub(crate) fn has_members(&self, group: GroupId) -> bool {
-        self.members.range(group.range()).next().is_some()
+        self.members(group).is_some()
     }
 
     /// The unfinished jobs of the same group that stand before a position, the first one first.
     pub(crate) fn before(&self, position: Member) -> impl Iterator<Item = JobIndex> {
-        self.members.range(*position.group.range().start()..position).map(|member| member.job)
+        let members = self.members(position.group).into_iter().flat_map(MemberSet::iter);
+        members.take_while(move |other| *other < position.position()).map(|(.., job)| job)
     }
 
     /// The jobs of the same group, from a position on, that this node has let go to workers.
     pub(crate) fn begun_from(&self, position: Member) -> impl Iterator<Item = JobIndex> {
-        self.begun.range(position..=*position.group.range().end()).map(|member| member.job)
+        self.begun
+            .range(position..)
+            .take_while(move |member| member.group == position.group)
+            .map(|member| member.job)
     }
 
     /// A worker of this node may get the job.
@@ -172,19 +234,23 @@ impl GroupIndex {
         std::mem::take(&mut self.changed)
     }
 
-    /// What a job with these extras counts against the memory limit for its group.
-    pub(super) fn bytes_for(extras: &Extras<'_>) -> usize {
-        if extras.get(PLACE).is_some() { MEMBER_BYTES } else { 0 }
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Compares the index with the members that the jobs say there are.
     pub(super) fn audit(&self, members: impl Iterator<Item = Member>) -> Result<(), String> {
         let members: BTreeSet<Member> = members.chain(self.placeholders()).collect();
-        if members != self.members || !self.begun.is_subset(&members) {
+        let of_groups =
+            self.groups.iter().flat_map(|group| group.members.iter().map(|at| group.id.member_at(at)));
+        let mut indexed: Vec<Member> = of_groups.collect();
+        indexed.sort_by_key(|member| member.group);
+        if !indexed.iter().eq(&members) || !self.begun.is_subset(&members) {
             return Err(format!(
                 "{} jobs are in groups, the index has {} others",
                 members.len(),
-                self.members.len()
+                indexed.len()
             ));
         }
         Ok(())

@@ -29,6 +29,8 @@ pub(super) struct Slab {
     absent: PageSet,
     /// The only page that exists without a job, if there is one.
     spare: Option<usize>,
+    /// Slots of the pages that exist.
+    capacity: usize,
     len: usize,
 }
 
@@ -45,12 +47,18 @@ impl Slab {
             room: PageSet::default(),
             absent: PageSet::default(),
             spare: None,
+            capacity: 0,
             len: 0,
         }
     }
 
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    #[inline]
+    pub(super) fn free_slot_bytes(&self) -> usize {
+        self.capacity.wrapping_sub(self.len).wrapping_mul(size_of::<Job>())
     }
 
     pub(super) fn slot_count(&self) -> usize {
@@ -162,6 +170,7 @@ impl Slab {
     fn make_page(&mut self, page: usize) {
         let slots: Box<[Option<Job>]> = (0..PAGE_SLOTS).map(|_| None).collect();
         self.pages[page] = Some(slots.try_into().expect("as many as a page has"));
+        self.capacity += PAGE_SLOTS;
         self.absent.remove(page);
         self.room.insert(page);
     }
@@ -175,6 +184,7 @@ impl Slab {
         self.spare = Some(page.min(other));
         let page = page.max(other);
         self.pages[page] = None;
+        self.capacity -= PAGE_SLOTS;
         self.room.remove(page);
         self.absent.insert(page);
         while let Some(None) = self.pages.last() {
@@ -216,7 +226,7 @@ impl Slab {
         if self.room.any_from(beyond) || self.absent.any_from(beyond) || self.spare >= Some(beyond) {
             return Err(format!("a page from {beyond} on is remembered, but is not there"));
         }
-        if len != self.len {
+        if len != self.len || self.capacity != self.pages.iter().flatten().count() * PAGE_SLOTS {
             return Err(format!("{len} records, {} counted", self.len));
         }
         Ok(())

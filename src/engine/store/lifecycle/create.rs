@@ -81,8 +81,8 @@ impl Store {
             if self.nodes.is_alone() && self.lacks_place(index) {
                 self.give_place(index);
             }
-
             self.hold_group_places(index);
+            self.reserve_memory_for(index);
         }
         self.account_for(index);
         index
@@ -127,8 +127,10 @@ impl Store {
         if !extras.is_empty() {
             self.jobs.set_extras(index, extras);
             self.hold_group_places(index);
+            self.reserve_memory_for(index);
         }
         self.account_for(index);
+        self.share_copied_body(index);
         index
     }
 
@@ -148,7 +150,7 @@ impl Store {
     #[inline(always)]
     pub(crate) fn account_for(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        self.memory.add_job(job.heap_bytes());
+        self.memory.add_job(job);
         self.in_phase[job.phase as usize] += 1;
         if self.tenants.ignore(job.queue) {
             self.queues.retain(job.queue);

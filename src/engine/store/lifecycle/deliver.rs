@@ -118,7 +118,7 @@ impl Store {
         }
         let job = &self.jobs[index];
         let counters = (job.nacks, job.additional_deliveries);
-        out.add_row(job.id, self.queues.name(job.queue), &job.body, counters, self.jobs.extras(job));
+        out.add_row(job.id, self.queues.name(job.queue), &job.body, counters, self.jobs.extras_at(index));
     }
 
     /// A job did not reach the worker that it was handed to: it goes back to its place in its queue, and the delivery does

@@ -87,11 +87,7 @@ impl Store {
         // Whoever needs confirmations of it says when to ask again.
         job.requeue_at = UnixMillis::NEVER;
         if job.is_shared() {
-            let before = job.heap_bytes();
-            job.body = Body::copied(b"");
-            let after = job.heap_bytes();
-            self.memory.sub_job(before);
-            self.memory.add_job(after);
+            self.replace_body(index, Body::copied(b""));
         }
         self.jobs.set_extras(index, Extras::NONE);
         true
@@ -109,7 +105,7 @@ impl Store {
         self.wheel.cancel(&mut self.jobs, index);
         let job = self.jobs.remove(index);
         self.in_phase[job.phase as usize] -= 1;
-        self.memory.sub_job(job.heap_bytes());
+        self.memory.sub_job(&job);
         if job.is_in_flight() {
             self.end_flight(job.queue);
         }

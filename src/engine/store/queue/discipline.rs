@@ -18,6 +18,7 @@ use super::purging::Purging;
 use super::rules::{Rank, Rules, priority_of};
 use crate::engine::api::policy::values::{Overflow, QueueOrder};
 use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::heap::{block_bytes, tree_bytes};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::job_table::groups::GroupId;
 use crate::types::UnixMillis;
@@ -31,6 +32,11 @@ pub(crate) enum Taker {
     Node,
 }
 
+/// A lane with its first places.
+const LANE_BYTES: usize = block_bytes(size_of::<Lane>()) + 32;
+/// A limiter with the first node of its tree of accounts.
+const LIMITER_BYTES: usize = block_bytes(size_of::<Limiter>()) + 640;
+
 struct Lane {
     lanes: Lanes,
     rank: Rank,
@@ -41,6 +47,20 @@ impl Lane {
         match rules.order {
             QueueOrder::Fifo => self.lanes.first(jobs),
             QueueOrder::Lifo => self.lanes.last(jobs),
+        }
+    }
+
+    /// The lane, which is not empty, may have another first job than before. Only aging makes that change its rank.
+    fn follow_first(&mut self, ranks: &mut BTreeSet<Rank>, rules: Rules, jobs: &JobTable) {
+        if !rules.has_aging() {
+            return;
+        }
+        let (_, Reverse(priority)) = self.rank;
+        let rank = rules.rank(priority, &jobs[self.first(rules, jobs).expect("no lane is empty")]);
+        if rank != self.rank {
+            ranks.remove(&self.rank);
+            ranks.insert(rank);
+            self.rank = rank;
         }
     }
 
@@ -61,7 +81,9 @@ type LaneIter<'a> = Peekable<Box<dyn Iterator<Item = JobIndex> + 'a>>;
 pub(super) struct Discipline {
     rules: Rules,
     /// By priority.
-    lanes: BTreeMap<i64, Lane>,
+    lanes: BTreeMap<i64, Box<Lane>>,
+    /// The sum of their spare bytes.
+    spare_bytes: usize,
     /// The ranks of all lanes.
     ranks: BTreeSet<Rank>,
     pub(super) groups: Groups,
@@ -93,7 +115,8 @@ impl Discipline {
     pub(super) fn take_over(&mut self, plain: Lanes, jobs: &JobTable) {
         self.len = plain.len();
         if self.len > 0 {
-            self.lanes.insert(0, Lane { lanes: plain, rank: (0, Reverse(0)) });
+            self.spare_bytes = plain.spare_bytes();
+            self.lanes.insert(0, Box::new(Lane { lanes: plain, rank: (0, Reverse(0)) }));
             self.rank_anew(jobs);
             self.count_bytes(jobs);
         }
@@ -250,10 +273,12 @@ impl Discipline {
         let rank = self.rules.rank(priority, &jobs[job]);
         let lane = self.lanes.entry(priority).or_insert_with(|| {
             self.ranks.insert(rank);
-            Lane { lanes: Lanes::default(), rank }
+            Box::new(Lane { lanes: Lanes::default(), rank })
         });
+        self.spare_bytes -= lane.lanes.spare_bytes();
         lane.lanes.push(jobs, job);
-        self.follow_first(jobs, priority);
+        self.spare_bytes += lane.lanes.spare_bytes();
+        lane.follow_first(&mut self.ranks, self.rules, jobs);
     }
 
     /// Takes the next job that may go.
@@ -297,8 +322,15 @@ impl Discipline {
         } else {
             let priority = priority_of(jobs, job);
             let lane = self.lanes.get_mut(&priority).expect("a job that waits has a lane");
+            self.spare_bytes -= lane.lanes.spare_bytes();
             lane.lanes.remove(jobs, job);
-            self.follow_first(jobs, priority);
+            if lane.lanes.is_empty() {
+                self.ranks.remove(&lane.rank);
+                self.lanes.remove(&priority);
+            } else {
+                self.spare_bytes += lane.lanes.spare_bytes();
+                lane.follow_first(&mut self.ranks, self.rules, jobs);
+            }
         }
         self.note_next(jobs);
     }
@@ -358,23 +390,17 @@ impl Discipline {
         self.lanes.values().map(|lane| &lane.lanes).chain([&self.groups.by_age])
     }
 
-    /// A lane may have another first job than before, or none.
-    fn follow_first(&mut self, jobs: &JobTable, priority: i64) {
-        let lane = self.lanes.get_mut(&priority).expect("the caller has just changed it");
-        match lane.first(self.rules, jobs) {
-            Some(first) => {
-                let rank = self.rules.rank(priority, &jobs[first]);
-                if rank != lane.rank {
-                    self.ranks.remove(&lane.rank);
-                    self.ranks.insert(rank);
-                    lane.rank = rank;
-                }
-            }
-            None => {
-                self.ranks.remove(&lane.rank);
-                self.lanes.remove(&priority);
-            }
-        }
+    /// What it counts against the memory limit, beyond the queue entry that every job has.
+    pub(super) fn heap_bytes(&self) -> usize {
+        let lanes = self.lanes.len();
+        let trees = tree_bytes::<(i64, Box<Lane>)>(lanes) + tree_bytes::<Rank>(lanes);
+        let limiter = self.limiter.as_ref().map_or(0, |_| LIMITER_BYTES);
+        block_bytes(size_of::<Discipline>())
+            + trees
+            + lanes * LANE_BYTES
+            + self.spare_bytes
+            + limiter
+            + self.groups.heap_bytes()
     }
 
     fn rank_anew(&mut self, jobs: &JobTable) {
@@ -412,6 +438,9 @@ impl Discipline {
         }
         if self.rules.room.counts_bytes() && self.bytes != self.bytes_of_all(jobs) {
             return Err(format!("{} bytes are counted, not {}", self.bytes, self.bytes_of_all(jobs)));
+        }
+        if self.spare_bytes != self.lanes.values().map(|lane| lane.lanes.spare_bytes()).sum::<usize>() {
+            return Err("the spare bytes of the lanes are miscounted".into());
         }
         let (ranks, lanes) = (self.ranks.len(), self.lanes.len());
         if (ranks, len) != (lanes, self.len) {

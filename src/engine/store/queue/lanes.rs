@@ -24,12 +24,13 @@
 //! * the first and the last place of the ring hold jobs, and holes are within their limits.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::iter;
 use std::ops::{Deref, DerefMut};
 
 use super::chunks::{Chunk, Chunks};
 use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::heap::{block_bytes, tree_bytes};
 use crate::engine::store::job::Job;
 use crate::engine::store::job_table::JobTable;
 use crate::types::{Ctime, JobId};
@@ -62,9 +63,8 @@ const EMPTY_CHUNKS_ALLOWED: u32 = if cfg!(test) { 2 } else { 64 };
 /// An empty ring keeps room for so many jobs, so that a queue that hovers around zero does not allocate.
 const KEPT_CAPACITY: usize = 64;
 
-/// Bytes of a tree entry, 36, with the usual share of unused room.
-#[cfg(test)]
-const LATE_ENTRY_BYTES: usize = 56;
+/// Places of a chunk that the account of every queue includes.
+const COUNTED_PLACES: usize = 8;
 
 /// The jobs of one queue in their order.
 #[derive(Default)]
@@ -81,7 +81,15 @@ pub(crate) struct Lanes {
     late: Late,
 }
 
-type LateJobs = BTreeMap<(Ctime, JobId), JobIndex>;
+/// A late job at its place in the order: its creation time, and as much of its ID as breaks ties. In words of 32 bits, it has no
+/// padding.
+type LateJob = ([u32; 4], JobIndex);
+type LateJobs = BTreeSet<LateJob>;
+
+fn late_key(job: &Job) -> [u32; 4] {
+    let id = u64::from_be_bytes(*job.id.bytes().first_chunk().expect("an ID has 24 bytes"));
+    [(job.ctime.0 >> 32) as u32, job.ctime.0 as u32, (id >> 32) as u32, id as u32]
+}
 
 /// The late jobs. Most queues never have any, and then this is an empty pointer.
 #[derive(Default)]
@@ -95,7 +103,7 @@ impl Deref for Late {
 
     #[inline]
     fn deref(&self) -> &LateJobs {
-        static NONE: LateJobs = BTreeMap::new();
+        static NONE: LateJobs = BTreeSet::new();
         self.0.as_deref().unwrap_or(&NONE)
     }
 }
@@ -121,20 +129,26 @@ impl Lanes {
     pub(crate) fn push(&mut self, jobs: &mut JobTable, job: JobIndex) {
         let record = &jobs[job];
         assert_eq!(record.ticket, Job::NO_TICKET, "{} is in a queue already", record.id);
-        let order = record.order();
-        let is_newest = self.ring_last().is_none_or(|last| jobs[last].order() < order);
+        let is_newest = self.ring_last().map(|last| &jobs[last]).is_none_or(|last| {
+            last.ctime < record.ctime || (last.ctime == record.ctime && last.id < record.id)
+        });
         let ticket = if is_newest { self.append(job) } else { None };
         if ticket.is_none() {
-            self.late.insert(order, job);
+            self.push_late(record, job);
         }
         jobs[job].ticket = ticket.unwrap_or(LATE);
     }
 
+    #[inline(never)]
+    fn push_late(&mut self, record: &Job, job: JobIndex) {
+        self.late.insert((late_key(record), job));
+    }
+
     /// The oldest job.
     pub(crate) fn first(&self, jobs: &JobTable) -> Option<JobIndex> {
-        let late = self.late.first_key_value();
+        let late = self.late.first();
         match (self.ring_first(), late) {
-            (Some(job), Some((order, _))) if jobs[job].order() < *order => Some(job),
+            (Some(job), Some((order, _))) if late_key(&jobs[job]) < *order => Some(job),
             (ring, None) => ring,
             (_, Some((_, job))) => Some(*job),
         }
@@ -167,8 +181,8 @@ impl Lanes {
         let ticket = std::mem::replace(&mut record.ticket, Job::NO_TICKET);
         assert_ne!(ticket, Job::NO_TICKET, "{} is in no queue", record.id);
         if ticket == LATE {
-            let removed = self.late.remove(&record.order());
-            assert_eq!(removed, Some(job), "{} is not in this queue", record.id);
+            let is_removed = self.late.remove(&(late_key(record), job));
+            assert!(is_removed, "{} is not in this queue", record.id);
             return;
         }
         let (at, place) = self.position(ticket);
@@ -190,11 +204,20 @@ impl Lanes {
         merge(jobs, Ordering::Greater, self.ring().rev(), self.late.iter().rev())
     }
 
+    /// What the lanes count against the memory limit beyond four bytes for each job: unused places, and the tree.
+    #[inline]
+    pub(super) fn spare_bytes(&self) -> usize {
+        let first = &self.chunks[0];
+        let unused = first.places.capacity().saturating_sub(first.jobs as usize + COUNTED_PLACES);
+        let late = |late: &LateJobs| block_bytes(size_of::<LateJobs>()) + tree_bytes::<LateJob>(late.len());
+        unused.wrapping_mul(size_of::<u32>()) + self.late.0.as_deref().map_or(0, late)
+    }
+
     /// What the lanes hold on the heap. Looks at every chunk.
     #[cfg(test)]
     pub(crate) fn heap_bytes(&self) -> usize {
         let places: usize = self.chunks.iter().map(|chunk| chunk.places.capacity()).sum();
-        self.chunks.heap_bytes() + places * size_of::<u32>() + self.late.len() * LATE_ENTRY_BYTES
+        self.chunks.heap_bytes() + places * size_of::<u32>() + self.late.len() * 2 * size_of::<LateJob>()
     }
 
     fn ring(&self) -> impl DoubleEndedIterator<Item = JobIndex> {
@@ -350,7 +373,7 @@ impl Lanes {
         for slot in chunk.places.into_iter().filter(|slot| *slot != HOLE) {
             let record = &mut jobs[JobIndex(slot)];
             record.ticket = LATE;
-            self.late.insert(record.order(), JobIndex(slot));
+            self.late.insert((late_key(record), JobIndex(slot)));
         }
         self.trim_front();
     }
@@ -377,7 +400,7 @@ impl Lanes {
         }
         for (order, job) in self.late.iter() {
             let record = jobs.get(*job).ok_or("a late job does not exist")?;
-            if record.ticket != LATE || record.order() != *order {
+            if record.ticket != LATE || late_key(record) != *order {
                 return Err(format!("{} is not where the late lane has it", record.id));
             }
         }
@@ -423,11 +446,11 @@ fn merge<'a>(
     jobs: &'a JobTable,
     ring_first: Ordering,
     ring: impl Iterator<Item = JobIndex> + 'a,
-    late: impl Iterator<Item = (&'a (Ctime, JobId), &'a JobIndex)> + 'a,
+    late: impl Iterator<Item = &'a LateJob> + 'a,
 ) -> impl Iterator<Item = JobIndex> + 'a {
     let (mut ring, mut late) = (ring.peekable(), late.peekable());
     iter::from_fn(move || match (ring.peek(), late.peek()) {
-        (Some(job), Some((order, _))) if jobs[*job].order().cmp(order) == ring_first => ring.next(),
+        (Some(job), Some((order, _))) if late_key(&jobs[*job]).cmp(order) == ring_first => ring.next(),
         (_, Some(_)) => late.next().map(|(_, job)| *job),
         (_, None) => ring.next(),
     })
@@ -436,7 +459,6 @@ fn merge<'a>(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use std::collections::BTreeSet;
 
     use super::*;
     use crate::engine::store::job::tests::sample;

@@ -68,6 +68,10 @@ impl Rules {
         }
     }
 
+    pub(super) fn has_aging(self) -> bool {
+        self.aging > Millis(0)
+    }
+
     /// The rank of a job's lane while the job is its first one. Within a lane, ranks do not fall.
     pub(super) fn rank(self, priority: i64, job: &Job) -> Rank {
         let by_age = match self {
@@ -89,5 +93,5 @@ pub(super) type Turn = (Rank, u64);
 
 /// What the producer said, else 0.
 pub(super) fn priority_of(jobs: &JobTable, job: JobIndex) -> i64 {
-    jobs.extras(&jobs[job]).integer(PRIORITY).unwrap_or(0)
+    jobs.extras_at(job).integer(PRIORITY).unwrap_or(0)
 }

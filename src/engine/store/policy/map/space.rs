@@ -53,6 +53,17 @@ fn size_of_row(name: &[u8], field: &[u8], value: Option<&[u8]>) -> usize {
 }
 
 impl PolicyMap {
+    /// What the map counts against `maxmemory`. Each name has a tree node and a resolved policy, and rows are also kept parsed.
+    #[inline]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        const NAME_BYTES: usize = 1500;
+        if self.queues.is_empty() && self.prefixes.is_empty() && self.schedules.is_empty() {
+            return 0;
+        }
+        let names = self.queues.len() + self.prefixes.len() + self.schedules.len();
+        names * NAME_BYTES + 4 * (self.space.values + self.space.purges) + self.space.deletions
+    }
+
     /// How many bytes this value would add, beyond the one that it replaces.
     pub(crate) fn growth(&self, name: &[u8], field: &[u8], value: &[u8]) -> usize {
         match self.value(name, field) {

@@ -1,0 +1,73 @@
+//! What data structures count against `maxmemory`.
+//!
+//! The figures follow from lengths and types alone, so they are the same in every run. They model glibc's allocator and the
+//! B-trees of the standard library; `tests/server/memory.rs` compares them with the resident size of a real server.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// Most entries of a B-tree node.
+const NODE_ENTRIES: usize = 11;
+
+/// A heap block of so many bytes with its header; none for no bytes.
+pub(crate) const fn block_bytes(len: usize) -> usize {
+    if len == 0 { 0 } else { (len + 8).next_multiple_of(16) }
+}
+
+/// One entry of a large B-tree. Insertions in order leave its nodes about half full.
+pub(crate) const fn tree_entry_bytes<T>() -> usize {
+    2 * size_of::<T>() + 4
+}
+
+/// A B-tree that has had entries: it keeps its root node when it is empty.
+pub(crate) const fn tree_bytes<T>(len: usize) -> usize {
+    let root = block_bytes(NODE_ENTRIES * size_of::<T>() + 12);
+    if len <= NODE_ENTRIES { root } else { root + len * tree_entry_bytes::<T>() }
+}
+
+/// One entry of a hash table, which fills 44 to 87 % of its buckets.
+pub(crate) const fn table_entry_bytes<T>() -> usize {
+    2 * (size_of::<T>() + 1)
+}
+
+/// Counts each reference-counted block once, however many owners it has.
+///
+/// The block's own count cannot tell that, because replies and messages hold references too. Addresses only identify blocks:
+/// nothing depends on their values.
+#[derive(Debug, Default)]
+pub(crate) struct SharedBlocks {
+    by_address: BTreeMap<usize, Block>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Block {
+    owners: usize,
+    bytes: usize,
+}
+
+impl SharedBlocks {
+    /// A block has one more owner, who keeps it alive until [`SharedBlocks::release`].
+    pub(crate) fn retain<T>(&mut self, block: &T, bytes: impl FnOnce() -> usize) {
+        let entry = self.by_address.entry(std::ptr::from_ref(block).addr()).or_insert_with(|| {
+            let bytes = bytes() + tree_entry_bytes::<(usize, Block)>();
+            self.bytes += bytes;
+            Block { owners: 0, bytes }
+        });
+        entry.owners += 1;
+    }
+
+    pub(crate) fn release<T>(&mut self, block: &T) {
+        let Entry::Occupied(mut entry) = self.by_address.entry(std::ptr::from_ref(block).addr()) else {
+            unreachable!("a block is retained before it is released")
+        };
+        entry.get_mut().owners -= 1;
+        if entry.get().owners == 0 {
+            self.bytes -= entry.remove().bytes;
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

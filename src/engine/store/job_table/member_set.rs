@@ -1,0 +1,139 @@
+//! Some members of one group, in their order.
+//!
+//! Most groups are short, and gain members at their end and lose them at their front. A ring buffer does that without a search.
+//! Long groups use a tree, so that no operation moves more than a few kilobytes.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::heap::tree_entry_bytes;
+
+/// Most members of a ring buffer.
+const FEW: usize = if cfg!(test) { 4 } else { 512 };
+
+/// What each member counts against the memory limit.
+pub(crate) const MEMBER_BYTES: usize = tree_entry_bytes::<Position>();
+
+/// A member's place, what breaks ties between equal places, and its job.
+pub(crate) type Position = (u64, u64, JobIndex);
+
+#[derive(Debug)]
+pub(crate) enum MemberSet {
+    One(Position),
+    Few(VecDeque<Position>),
+    Many(BTreeSet<Position>),
+}
+
+impl MemberSet {
+    pub(crate) fn first(&self) -> Option<Position> {
+        match self {
+            MemberSet::One(only) => Some(*only),
+            MemberSet::Few(ring) => ring.front().copied(),
+            MemberSet::Many(tree) => tree.first().copied(),
+        }
+    }
+
+    /// Adds a member that is not in the set. True if it is the last one.
+    pub(crate) fn insert(&mut self, new: Position) -> bool {
+        match self {
+            MemberSet::One(only) => {
+                let only = *only;
+                *self = MemberSet::Few([only.min(new), only.max(new)].into());
+                only < new
+            }
+            MemberSet::Few(ring) if ring.len() == FEW => {
+                *self = MemberSet::Many(ring.iter().copied().collect());
+                self.insert(new)
+            }
+            MemberSet::Few(ring) => {
+                let is_last = ring.back().is_none_or(|last| *last < new);
+                match is_last {
+                    true => ring.push_back(new),
+                    false => ring.insert(ring.partition_point(|other| *other < new), new),
+                }
+                is_last
+            }
+            MemberSet::Many(tree) => {
+                tree.insert(new);
+                tree.last() == Some(&new)
+            }
+        }
+    }
+
+    /// Removes a member that is in the set.
+    pub(crate) fn remove(&mut self, old: Position) {
+        match self {
+            MemberSet::One(only) => {
+                assert_eq!(*only, old, "only members are removed");
+                *self = MemberSet::Few(VecDeque::new());
+            }
+            MemberSet::Few(ring) => {
+                if ring.pop_front_if(|first| *first == old).is_none() {
+                    ring.remove(ring.binary_search(&old).expect("only members are removed"));
+                }
+                if ring.len() < ring.capacity() / 4 {
+                    ring.shrink_to(2 * ring.len());
+                }
+            }
+            MemberSet::Many(tree) => {
+                assert!(tree.remove(&old), "only members are removed");
+                if tree.len() <= FEW / 4 {
+                    *self = MemberSet::Few(tree.iter().copied().collect());
+                }
+            }
+        }
+    }
+
+    pub(crate) fn iter(&self) -> Members<'_> {
+        match self {
+            MemberSet::One(only) => Members::One(Some(only)),
+            MemberSet::Few(ring) => Members::Few(ring.iter()),
+            MemberSet::Many(tree) => Members::Many(tree.iter()),
+        }
+    }
+}
+
+/// The members of a set, the first one first.
+pub(crate) enum Members<'a> {
+    One(Option<&'a Position>),
+    Few(std::collections::vec_deque::Iter<'a, Position>),
+    Many(std::collections::btree_set::Iter<'a, Position>),
+}
+
+impl Iterator for Members<'_> {
+    type Item = Position;
+
+    #[inline]
+    fn next(&mut self) -> Option<Position> {
+        match self {
+            Members::One(only) => only.take().copied(),
+            Members::Few(ring) => ring.next().copied(),
+            Members::Many(tree) => tree.next().copied(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_is_an_ordered_set(first in 0..9u64, places in prop::collection::vec(0..9u64, 1..80)) {
+            let at = |place| (place, 0, JobIndex(0));
+            let (mut set, mut model) = (MemberSet::One(at(first)), BTreeSet::from([at(first)]));
+            for position in places.into_iter().map(at) {
+                if model.remove(&position) {
+                    set.remove(position);
+                } else {
+                    model.insert(position);
+                    prop_assert_eq!(set.insert(position), model.last() == Some(&position));
+                }
+                prop_assert_eq!(set.first(), model.first().copied());
+                prop_assert!(set.iter().eq(model.iter().copied()));
+            }
+        }
+    }
+}

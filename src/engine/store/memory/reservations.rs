@@ -1,0 +1,100 @@
+//! Memory that a job will need later, counted from its creation on.
+//!
+//! A node cannot refuse the end of a job or its fan-out. So a job whose outcome is retained, or that will become one job for
+//! each bound queue, counts with the size of what it becomes, and producers are refused in time.
+
+use super::bodies::{SHARED_FROM, may_be_derived};
+use crate::engine::api::reply::Refusal;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::heap::block_bytes;
+use crate::engine::store::job::Job;
+use crate::engine::store::job_table::groups::GROUPED_JOB_BYTES;
+use crate::engine::store::outcomes::OUTCOME_BYTES;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::retained::RETAINED_BYTES;
+use crate::engine::store::tenants::Usage;
+use crate::types::Extras;
+use crate::types::extras::{ATTRIBUTES, GROUP, KEEP, KEY, Pairs, TARGETS, WINDOW};
+
+/// An outcome's end reason, time and queue tag.
+const OUTCOME_LIST_BYTES: usize = 56;
+/// The entry of an outcome in the index of keys.
+const TAKEN_KEY_BYTES: usize = 64;
+
+impl Store {
+    /// Reserves what a job that is new in the table will need. The job has extras.
+    pub(crate) fn reserve_memory_for(&mut self, index: JobIndex) {
+        let (job, extras) = (&self.jobs[index], self.jobs.extras_at(index));
+        let (mut has_outcome, mut has_targets) = (false, false);
+        for (tag, _) in extras.iter() {
+            has_outcome |= tag == KEEP || tag == WINDOW;
+            has_targets |= tag == TARGETS;
+        }
+        let mut bytes = 0;
+        if has_outcome {
+            let retains_body = self.policy(job.queue).keep_body;
+            // A retained body is a copy, also of a body that other jobs share.
+            let is_shared = may_be_derived(job) && extras.get(KEY).is_none();
+            let copied = if is_shared { job.body.len() } else { 0 };
+            bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(copied));
+        }
+        if has_targets && (!job.delay.is_zero() || job.phase == Phase::Prepared) {
+            bytes += self.fan_out_bytes(extras, job.body.len());
+        }
+        if bytes > 0 {
+            self.jobs.reserve(index, bytes);
+        }
+    }
+
+    /// Refuses a batch or a job for a topic that would take the node far beyond its limit in one step.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn check_memory_for(&self, extras: &Extras<'_>, added: Usage) -> Result<(), Refusal> {
+        let (jobs, max) = (added.jobs as usize, self.rt.settings.maxmemory);
+        if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
+            return Ok(());
+        }
+        let each = self.fan_out_bytes(extras, added.bytes as usize / jobs.max(1)) + Job::FIXED_BYTES;
+        let needed = jobs * (each + inherited_bytes(extras)) + added.bytes as usize;
+        if self.used_memory() + needed as u64 > self.hard_limit() {
+            Err(Refusal::OutOfMemory)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Bytes of the jobs that a job with these extras and this length of body becomes in its bound queues.
+    fn fan_out_bytes(&self, extras: &Extras<'_>, body: usize) -> usize {
+        let copied = if body < SHARED_FROM { block_bytes(body) } else { 0 };
+        let each = Job::FIXED_BYTES + copied + inherited_bytes(extras);
+        let is_kept = extras.get(KEEP).is_some();
+        let of_queue = |(queue, _)| {
+            let policy = self.policy_by_name(self.queues.find(queue), queue);
+            match is_kept || !policy.keep.is_zero() {
+                true => {
+                    each + growth_at_end(queue, extras, policy.keep_body.then_some(body - copied.min(body)))
+                }
+                false => each,
+            }
+        };
+        Pairs::new(extras.get(TARGETS).unwrap_or_default()).map(of_queue).sum()
+    }
+}
+
+/// Bytes of the extras that each job of a batch or a fan-out has for itself.
+fn inherited_bytes(extras: &Extras<'_>) -> usize {
+    let (attributes, group) = (extras.get(ATTRIBUTES), extras.get(GROUP));
+    if attributes.is_none() && group.is_none() {
+        return 0;
+    }
+    let values = attributes.map_or(0, <[u8]>::len) + group.map_or(0, |group| group.len() + GROUPED_JOB_BYTES);
+    size_of::<Extras<'_>>() + block_bytes(values + 48)
+}
+
+/// By how much an outcome is larger than its job. `retained` is the part of a retained body that the job's end does not free.
+fn growth_at_end(queue: &[u8], extras: &Extras<'_>, retained: Option<usize>) -> usize {
+    let key = extras.get(WINDOW).map_or(0, |_| TAKEN_KEY_BYTES);
+    let body = retained.map_or(0, |body| RETAINED_BYTES + queue.len() + body);
+    OUTCOME_BYTES + OUTCOME_LIST_BYTES + queue.len() + key + body - Job::FIXED_BYTES
+}

@@ -1,0 +1,133 @@
+//! QPURGE frees the outcomes of its queues, with their results and retained bodies.
+//!
+//! Every node does that itself when it learns of the purge, in a pass over its outcomes, and again after a restart. A key stays
+//! taken until its window is over, because producers rely on that. Only retained jobs have attributes, so a purge with a filter
+//! leaves other outcomes alone.
+
+use std::collections::BTreeMap;
+
+use super::Outcome;
+use crate::engine::api::policy::Policy;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::policy::map::QueuePolicy;
+use crate::engine::store::retained::KeptJob;
+use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SURVIVES_PURGE, WINDOW};
+use crate::types::{EndReason, Extras, JobId, Millis, UnixMillis};
+
+/// How many outcomes one piece of the pass looks at.
+const AT_ONCE: usize = 1000;
+
+/// The pass over the outcomes.
+#[derive(Debug, Default)]
+pub(super) struct Purging {
+    /// The place of the next outcome, while the pass runs.
+    cursor: Option<u64>,
+    /// Another purge came meanwhile. Starting over at once would never reach the end if purges are frequent.
+    is_repeated: bool,
+}
+
+impl Purging {
+    pub(super) fn is_running(&self) -> bool {
+        self.cursor.is_some()
+    }
+}
+
+impl Store {
+    /// The queues that a name stands for were purged, here or elsewhere.
+    pub(crate) fn purge_outcomes(&mut self, name: &[u8]) {
+        let prefix = name.strip_suffix(b"*").unwrap_or(name);
+        if self.outcomes.bytes_by_queue(prefix).next().is_some() || self.outcomes.kept.has_prefix(prefix) {
+            self.begin_purging_outcomes();
+            self.go_on_purging_outcomes();
+        }
+    }
+
+    /// The last run may have stopped before its pass was over.
+    pub(crate) fn resume_purging_outcomes(&mut self) {
+        if self.outcomes.len() > 0 && self.queues.policies.last_purge() > UnixMillis(0) {
+            self.begin_purging_outcomes();
+        }
+    }
+
+    fn begin_purging_outcomes(&mut self) {
+        let purging = &mut self.outcomes.purging;
+        purging.is_repeated = purging.is_running();
+        purging.cursor.get_or_insert(0);
+        self.rt.work_by(self.rt.now);
+    }
+
+    pub(crate) fn go_on_purging_outcomes(&mut self) {
+        let Some(cursor) = self.outcomes.purging.cursor else { return };
+        let mut policies: BTreeMap<&[u8], QueuePolicy> = BTreeMap::new();
+        let mut outcomes = self.outcomes.from(cursor);
+        let mut purged = Vec::new();
+        for (_, id, outcome) in outcomes.by_ref().take(AT_ONCE) {
+            let Some(queue) = queue_of(&outcome.extras) else { continue };
+            let policy =
+                policies.entry(queue).or_insert_with(|| self.policy_by_name(self.queues.find(queue), queue));
+            if is_purged(&outcome.extras, policy) {
+                purged.push(id);
+            }
+        }
+        let next = outcomes.next().and_then(|(place, ..)| Some(place.max(cursor.checked_add(1)?)));
+        drop(outcomes);
+        let purging = &mut self.outcomes.purging;
+        purging.cursor = next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(0));
+        purged.into_iter().for_each(|id| self.purge_outcome(id));
+    }
+
+    /// Applies the purges to an outcome that a peer has handed over.
+    pub(super) fn purge_adopted_outcome(&mut self, id: JobId) {
+        if let Some(outcome) = self.outcomes.get(&id)
+            && let Some(queue) = queue_of(&outcome.extras)
+            && is_purged(&outcome.extras, &self.policy_by_name(self.queues.find(queue), queue))
+        {
+            self.purge_outcome(id);
+        }
+    }
+
+    fn purge_outcome(&mut self, id: JobId) {
+        let Some(Outcome { until, mut extras }) = self.remove_outcome(&id) else { return };
+        let window = extras.number(ENDED_AT).zip(extras.number(WINDOW));
+        let key_ends = window.map(|(ended_at, window)| until.min(UnixMillis(ended_at) + Millis(window)));
+        let Some(key_ends) = key_ends.filter(|at| *at > self.rt.now) else {
+            return self.log_outcome_removal(id);
+        };
+        let len = extras.bytes().len();
+        extras.remove(RESULT);
+        extras.remove(KEPT);
+        if extras.bytes().len() < len || key_ends < until {
+            self.log_outcome(id, key_ends, &extras);
+        }
+        self.insert_outcome(id, Outcome { until: key_ends, extras });
+    }
+
+    /// A job ends now: marks its outcome if a purge that is known already would otherwise seem to cover it.
+    pub(super) fn note_purge(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
+        let purged_until = self.policy(self.jobs[index].queue).purged_until;
+        if purged_until >= self.rt.now || (why == EndReason::Purged && purged_until > UnixMillis(0)) {
+            outcome.set(SURVIVES_PURGE, &purged_until.0.to_le_bytes());
+        }
+    }
+
+    /// Whether a purged job leaves the outcome that its KEEP asks for. Otherwise QPURGE could not relieve a node with small jobs.
+    pub(super) fn has_room_for_purged_outcomes(&self) -> bool {
+        let max = self.rt.settings.maxmemory;
+        max == 0 || self.used_memory() <= (max / 2).max(self.headroom())
+    }
+}
+
+fn queue_of<'a>(outcome: &'a Extras<'_>) -> Option<&'a [u8]> {
+    let retained = || outcome.get(KEPT).and_then(KeptJob::read).map(|job| job.queue);
+    outcome.get(ENDED_IN).or_else(retained)
+}
+
+fn is_purged(outcome: &Extras<'_>, policy: &Policy) -> bool {
+    if let Some(job) = outcome.get(KEPT).and_then(KeptJob::read) {
+        return policy.has_purged(job.created, |filter| job.passes(Some(filter)));
+    }
+    let time = |tag| outcome.number(tag).map(UnixMillis);
+    policy.purged_until > time(SURVIVES_PURGE).unwrap_or_default()
+        && time(ENDED_AT).is_some_and(|ended_at| ended_at <= policy.purged_until)
+}

@@ -1,0 +1,38 @@
+//! What uses the memory that counts against `maxmemory`.
+
+/// Accounted bytes by use. They add up to `used_memory`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemoryParts {
+    pub(crate) jobs: u64,
+    pub(crate) job_options: u64,
+    pub(crate) reserved: u64,
+    pub(crate) outcomes: u64,
+    pub(crate) results: u64,
+    pub(crate) retained: u64,
+    pub(crate) tombstones: u64,
+    pub(crate) queues: u64,
+    pub(crate) policies: u64,
+    pub(crate) blocked_clients: u64,
+    pub(crate) bus: u64,
+    /// How many results were evicted since the start. No part of the sum.
+    pub(crate) evicted_results: u64,
+}
+
+impl MemoryParts {
+    /// Each part with its name in INFO and in the metrics.
+    pub(crate) fn named(&self) -> [(&'static str, u64); 11] {
+        [
+            ("jobs", self.jobs),
+            ("job_options", self.job_options),
+            ("reserved", self.reserved),
+            ("outcomes", self.outcomes),
+            ("results", self.results),
+            ("retained", self.retained),
+            ("tombstones", self.tombstones),
+            ("queues", self.queues),
+            ("policies", self.policies),
+            ("blocked_clients", self.blocked_clients),
+            ("bus", self.bus),
+        ]
+    }
+}
