@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::simulator::chance::Chance;
+use crate::simulator::history::Scope;
 use crate::simulator::ledger::Ledger;
 use crate::simulator::plan::Kind;
 use crate::support::{run_again, runs_again};
@@ -94,9 +95,17 @@ fn storm(cluster: &mut Cluster, world: &World, spaces: bool) -> Vec<Kind> {
         let kind = kinds.get(faults.len()).copied().unwrap_or_else(|| chance.pick(kinds));
         let node = chance.below(NODES as u64) as usize;
         let lasts = Duration::from_millis(chance.spread(50, 1_500));
-        world.ledger.lock().expect("nobody panics with the ledger").history.begin(kind, world.now());
+        world.ledger.lock().expect("nobody panics with the ledger").history.begin(
+            kind,
+            Scope::EVERYWHERE,
+            world.now(),
+        );
         strike(cluster, kind, node, lasts);
-        world.ledger.lock().expect("nobody panics with the ledger").history.end(kind, world.now());
+        world.ledger.lock().expect("nobody panics with the ledger").history.end(
+            kind,
+            Scope::EVERYWHERE,
+            world.now(),
+        );
         faults.push(kind);
         std::thread::sleep(Duration::from_millis(chance.spread(10, 300)));
     }

@@ -75,8 +75,8 @@ impl World {
                 self.founded = self.put_in_order(self.plan.second_cluster == 0);
             }
             if !self.unmet.is_empty() && self.introduce() {
-                for kind in std::mem::take(&mut self.unmet) {
-                    self.ledger.history.end(kind, self.now);
+                for (kind, scope) in std::mem::take(&mut self.unmet) {
+                    self.ledger.history.end(kind, scope, self.now);
                 }
             }
         } else {
@@ -116,7 +116,7 @@ impl World {
     /// Nodes with new identities can divide a cluster: who met them may go before telling the others. The operator has
     /// those meet who do not know each other, unless that is what is wanted. True if all nodes run and know each other.
     fn introduce(&mut self) -> bool {
-        let unmet = |kind| self.unmet.iter().filter(|other| **other == kind).count();
+        let unmet = |kind| self.unmet.iter().filter(|(other, _)| *other == kind).count();
         if [Kind::Merge, Kind::Forget].iter().any(|kind| self.ledger.history.lasting(*kind) > unmet(*kind)) {
             return false;
         }
@@ -296,6 +296,7 @@ impl World {
         }
         self.ledger.judge_the_end(now);
         self.ledger.counts.keys = self.ledger.names.key_counts();
+        self.ledger.counts.exemptions.add(&self.ledger.names.exemptions);
         if let Some(play) = plays::of(&self.plan) {
             self.ledger.counts.plays.insert(play.queues()[0].to_owned(), 1);
             let mut numbers = 0..self.ledger.play.jobs.len();

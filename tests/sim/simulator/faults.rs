@@ -12,6 +12,7 @@ use disque::types::NodeId;
 
 use super::addresses::Addresses;
 use super::gate::End;
+use super::history::Scope;
 use super::ledger;
 use super::node::NoStart;
 use super::plan::{Fault, Kind, MS, SECOND};
@@ -34,9 +35,9 @@ impl World {
                 self.end_fault(&fault);
                 if matches!(fault.kind, Kind::NewId | Kind::Forget) {
                     // Others may not know it yet: the operator looks after that.
-                    self.unmet.push(fault.kind);
+                    self.unmet.push((fault.kind, Scope::of(&fault)));
                 } else {
-                    self.ledger.history.end(fault.kind, self.now);
+                    self.ledger.history.end(fault.kind, Scope::of(&fault), self.now);
                 }
             }
         }
@@ -46,10 +47,10 @@ impl World {
         self.trace.note(self.now, || format!("FAULT {fault:?}"));
         self.faults_done += 1;
         self.cover(fault);
-        self.ledger.history.begin(fault.kind, self.now);
+        self.ledger.history.begin(fault.kind, Scope::of(fault), self.now);
         self.apply(index, fault);
         if fault.lasts == 0 {
-            self.ledger.history.end(fault.kind, self.now);
+            self.ledger.history.end(fault.kind, Scope::of(fault), self.now);
         } else {
             self.at(self.now + fault.lasts, Event::Fault { index, phase: Phase::End });
         }
@@ -117,7 +118,7 @@ impl World {
             }
             Kind::Merge => {
                 // Until all know each other the clusters are two.
-                self.unmet.push(Kind::Merge);
+                self.unmet.push((Kind::Merge, Scope::EVERYWHERE));
                 self.meet(b, a);
             }
             Kind::Leave => drop(self.ask(a, &[b"CLUSTER", b"LEAVING", b"yes"])),
@@ -540,7 +541,7 @@ impl World {
         let addresses = self.plan.addresses;
         let by_seeds = self.plan.seed.is_multiple_of(2);
         if second > 0 {
-            self.ledger.history.begin(Kind::Merge, 0);
+            self.ledger.history.begin(Kind::Merge, Scope::EVERYWHERE, 0);
         }
         for (founder, end) in [(0, first), (first, self.plan.nodes)] {
             let seed = |node| SocketAddr::new(addresses.known(node), 7711);

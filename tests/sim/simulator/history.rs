@@ -1,6 +1,77 @@
-//! Which faults were active when, so that what happened can be judged by what could excuse it.
+//! Which faults were active when and where, and which nodes each job has been at. A fault exempts a job from a check only if
+//! it hits one of those nodes, or a link between two of them.
 
-use super::plan::{Kind, SECOND};
+use std::collections::BTreeMap;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use super::ledger::Id;
+use super::plan::{Fault, Kind, SECOND};
+
+/// A set of nodes, one bit each.
+pub type Nodes = u64;
+pub const ALL_NODES: Nodes = Nodes::MAX;
+
+/// Where a fault is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    Nodes(Nodes),
+    /// The links between two sets of nodes.
+    Links(Nodes, Nodes),
+}
+
+impl Scope {
+    pub const EVERYWHERE: Scope = Scope::Nodes(ALL_NODES);
+
+    pub fn of(fault: &Fault) -> Scope {
+        let (a, b, side) = (1 << fault.a, 1 << fault.b, fault.amount);
+        match fault.kind {
+            Kind::Loss | Kind::Merge => Scope::EVERYWHERE,
+            Kind::LinkReset if fault.amount.is_multiple_of(8) => Scope::Links(a, !a),
+            Kind::LinkReset | Kind::Delay | Kind::OneWayCut | Kind::PairCut | Kind::Flapping => {
+                Scope::Links(a, b)
+            }
+            Kind::Halves => Scope::Links(side, !side),
+            Kind::Bridge => Scope::Links(side & !a, !side & !a),
+            // PAUSE … BCAST.
+            Kind::QueuePause if fault.amount & 4 != 0 => Scope::EVERYWHERE,
+            _ => Scope::Nodes(a),
+        }
+    }
+
+    fn affects(self, nodes: Nodes) -> bool {
+        match self {
+            Scope::Nodes(hit) => hit & nodes != 0,
+            Scope::Links(one, other) => one & nodes != 0 && other & nodes != 0,
+        }
+    }
+}
+
+/// How often each check was waived, and for which kind of fault.
+#[derive(Clone, Debug, Default)]
+pub struct Exemptions(pub BTreeMap<&'static str, BTreeMap<String, u64>>);
+
+impl Exemptions {
+    pub fn count(&mut self, check: &'static str, cause: &str) {
+        *self.0.entry(check).or_default().entry(cause.to_owned()).or_default() += 1;
+    }
+
+    /// Counts one under the kind in `faults` that explains most.
+    pub fn count_fault(&mut self, check: &'static str, faults: u64) {
+        self.count(
+            check,
+            &History::chief(faults).map_or("an earlier fault".to_owned(), |kind| format!("{kind:?}")),
+        );
+    }
+
+    pub fn add(&mut self, other: &Exemptions) {
+        for (check, causes) in &other.0 {
+            let sums = self.0.entry(check).or_default();
+            causes.iter().for_each(|(cause, count)| *sums.entry(cause.clone()).or_default() += count);
+        }
+    }
+}
 
 /// How long a fault that has ended may still be felt: suspicions are withdrawn, links opened again, messages that
 /// waited arrive.
@@ -9,6 +80,7 @@ pub const AFTERMATH: u64 = 60 * SECOND;
 #[derive(Clone, Copy, Debug)]
 struct Span {
     kind: Kind,
+    scope: Scope,
     begin: u64,
     /// `u64::MAX` while it lasts.
     end: u64,
@@ -17,18 +89,33 @@ struct Span {
 #[derive(Debug, Default)]
 pub struct History {
     spans: Vec<Span>,
+    /// The nodes that have sent or been sent a copy of each job, or exchanged its ID with a client.
+    holders: HashMap<Id, Nodes, FixedState>,
 }
 
 impl History {
-    pub fn begin(&mut self, kind: Kind, now: u64) {
-        self.spans.push(Span { kind, begin: now, end: u64::MAX });
+    pub fn begin(&mut self, kind: Kind, scope: Scope, now: u64) {
+        self.spans.push(Span { kind, scope, begin: now, end: u64::MAX });
     }
 
-    /// Ends the oldest one of this kind that lasts.
-    pub fn end(&mut self, kind: Kind, now: u64) {
-        if let Some(span) = self.spans.iter_mut().find(|span| span.kind == kind && span.end == u64::MAX) {
+    /// Ends the oldest such fault that lasts.
+    pub fn end(&mut self, kind: Kind, scope: Scope, now: u64) {
+        let is_it = |span: &&mut Span| span.kind == kind && span.scope == scope && span.end == u64::MAX;
+        if let Some(span) = self.spans.iter_mut().find(is_it) {
             span.end = now;
         }
+    }
+
+    pub fn add_holders(&mut self, id: Id, nodes: Nodes) {
+        *self.holders.entry(id).or_default() |= nodes;
+    }
+
+    /// The nodes that these jobs have been at. All, if none of the jobs was seen anywhere, as with real processes.
+    pub fn holders(&self, ids: impl IntoIterator<Item = Id>) -> Nodes {
+        ids.into_iter()
+            .filter_map(|id| self.holders.get(&id).copied())
+            .reduce(|one, other| one | other)
+            .unwrap_or(ALL_NODES)
     }
 
     /// How many of this kind last.
@@ -40,18 +127,22 @@ impl History {
         self.spans.iter_mut().for_each(|span| span.end = span.end.min(now));
     }
 
-    /// The kinds that were active, or might still be felt, at some time in between; as bits.
-    pub fn between(&self, from: u64, to: u64) -> u64 {
-        self.felt(from, to).fold(0, |mask, span| mask | 1 << span.kind as u8)
+    /// The kinds that were active at these nodes, or might still be felt, at some time in between; as bits.
+    pub fn between(&self, nodes: Nodes, from: u64, to: u64) -> u64 {
+        self.felt(nodes, from, to).fold(0, |mask, span| mask | 1 << span.kind as u8)
     }
 
     /// How many of those faults are of these kinds.
-    pub fn count(&self, kinds: &[Kind], from: u64, to: u64) -> usize {
-        self.felt(from, to).filter(|span| kinds.contains(&span.kind)).count()
+    pub fn count(&self, kinds: &[Kind], nodes: Nodes, from: u64, to: u64) -> usize {
+        self.felt(nodes, from, to).filter(|span| kinds.contains(&span.kind)).count()
     }
 
-    fn felt(&self, from: u64, to: u64) -> impl Iterator<Item = &Span> {
-        self.spans.iter().filter(move |span| span.begin <= to && span.end.saturating_add(AFTERMATH) >= from)
+    fn at(&self, nodes: Nodes) -> impl Iterator<Item = &Span> {
+        self.spans.iter().filter(move |span| span.scope.affects(nodes))
+    }
+
+    fn felt(&self, nodes: Nodes, from: u64, to: u64) -> impl Iterator<Item = &Span> {
+        self.at(nodes).filter(move |span| span.begin <= to && span.end.saturating_add(AFTERMATH) >= from)
     }
 
     /// The kind of the fault that lasted all the time in between, if no other fault was active.
@@ -62,18 +153,18 @@ impl History {
     }
 
     /// For how long in all, each fault for itself, something was active in between.
-    pub fn overlap(&self, from: u64, to: u64) -> u64 {
+    pub fn overlap(&self, nodes: Nodes, from: u64, to: u64) -> u64 {
         let overlap = |span: &Span| span.end.min(to).saturating_sub(span.begin.max(from));
-        self.spans.iter().map(overlap).sum()
+        self.at(nodes).map(overlap).sum()
     }
 
     /// Whether there was a time in between, this long, in which nothing was active.
-    pub fn was_whole_for(&self, len: u64, from: u64, to: u64) -> bool {
+    pub fn was_whole_for(&self, nodes: Nodes, len: u64, from: u64, to: u64) -> bool {
         // Quiet can begin at `from` or where a fault ends.
         let starts = std::iter::once(from).chain(self.spans.iter().map(|span| span.end));
         starts.filter(|start| (from..to).contains(start)).any(|start| {
             let end = start.saturating_add(len);
-            end <= to && !self.spans.iter().any(|span| span.begin < end && span.end > start)
+            end <= to && !self.at(nodes).any(|span| span.begin < end && span.end > start)
         })
     }
 

@@ -5,6 +5,8 @@
 //! when a crash took the last copy of a job, or the last knowledge that it is done
 //! (a disk that is to keep its promises takes nothing), and when a leaving node removed a copy while too few others were left.
 //!
+//! A fault exempts a job only if it hits the nodes that the job has been at (`history.rs`). Each exemption is counted.
+//!
 //! What is checked:
 //! * nothing is delivered that was not added, or whose add was refused; queue, body and ID are those of the add;
 //! * a job comes with its attributes;
@@ -32,7 +34,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::chance::mix;
-use super::history::History;
+use super::history::{Exemptions, History, Nodes};
 use super::names::Names;
 use super::plan::{Kind, MS, OLDEST_BYTES, Plan, SECOND};
 use super::plays::{Book, Court, Verdict};
@@ -194,6 +196,7 @@ pub struct Counts {
     pub keys: BTreeMap<String, u64>,
     /// Storms by their play.
     pub plays: BTreeMap<String, u64>,
+    pub exemptions: Exemptions,
 }
 
 #[derive(Debug, Default)]
@@ -271,6 +274,27 @@ impl Ledger {
     pub fn violate(&mut self, at: u64, kind: &'static str, text: String) {
         if self.violations.len() < MAX_VIOLATIONS {
             self.violations.push(Violation { at, kind, text });
+        }
+    }
+
+    /// The nodes that a job or its dead letter has been at.
+    fn holders(&self, job: &Job) -> Nodes {
+        let id = job.id.filter(|_| job.rejected).and_then(|id| JobId::parse(&id).ok());
+        let letter = id.map(|id| id.derive(Derivation::DeadLetter, b"").text());
+        self.history.holders(job.id.into_iter().chain(letter))
+    }
+
+    /// The kinds of faults that were felt at those nodes in between, as bits.
+    fn faults(&self, job: &Job, from: u64, to: u64) -> u64 {
+        self.history.between(self.holders(job), from, to)
+    }
+
+    /// A check has failed. That is a violation unless the job's nodes had these faults.
+    fn violate_unless(&mut self, faults: u64, at: u64, kind: &'static str, text: String) {
+        if faults == 0 {
+            self.violate(at, kind, text)
+        } else {
+            self.counts.exemptions.count_fault(kind, faults)
         }
     }
 
@@ -387,7 +411,11 @@ impl Ledger {
 
     /// Lets the judge of a play speak.
     pub fn judge_play(&mut self, plan: &Plan, now: u64, judge: impl FnOnce(&Court<'_>) -> Verdict) {
-        if let Err((promise, what)) = judge(&Court { book: &self.play, history: &self.history, plan, now }) {
+        let exemptions = Default::default();
+        let court = Court { book: &self.play, history: &self.history, plan, now, exemptions };
+        let verdict = judge(&court);
+        self.counts.exemptions.add(&court.exemptions.into_inner());
+        if let Err((promise, what)) = verdict {
             self.violate(now, promise, what);
         }
     }
@@ -430,13 +458,11 @@ impl Ledger {
             let Some(id) = job.id.filter(|_| job.outcome == Outcome::Told && job.acked_at != u64::MAX) else {
                 continue;
             };
-            let excused = job.fate.ack_forgotten
-                || job.fate.copies_lost > 0
-                || self.history.between(job.acked_at, now) & mask != 0;
-            if !excused && self.is_remembered(&id, now) && !traced.contains(&id) {
-                let text = format!("job {number} {} is over, and no node says how", text(&id));
-                self.violate(now, "trace lost", text);
+            if !self.is_remembered(&id, now) || traced.contains(&id) {
+                continue;
             }
+            let text = format!("job {number} {} is over, and no node says how", text(&id));
+            self.violate_unless(self.faults(job, job.acked_at, now) & mask, now, "trace lost", text);
         }
     }
 
@@ -445,13 +471,13 @@ impl Ledger {
         let job = &mut self.jobs[number];
         job.letters += 1;
         let (rejected, acked_at, is_first) = (job.rejected, job.acked_at, job.letters == 1);
-        let calm = self.history.between(self.jobs[number].asked_at, sent) == 0;
+        let faults = self.faults(&self.jobs[number], self.jobs[number].asked_at, sent);
         if !rejected {
             self.violate(now, "given up by nobody", format!("job {number} is a dead letter"));
         } else if self.number(id) != Some(number) {
             self.violate(now, "two dead letters", format!("job {number} has the letter {}", text(id)));
-        } else if calm && is_first && sent > acked_at.saturating_add(CALM_SLACK) {
-            self.violate(now, "dead letter of a job that is done", format!("job {number}"));
+        } else if is_first && sent > acked_at.saturating_add(CALM_SLACK) {
+            self.violate_unless(faults, now, "dead letter of a job that is done", format!("job {number}"));
         }
     }
 
@@ -470,15 +496,13 @@ impl Ledger {
         let job = &self.jobs[number];
         if job.outcome == Outcome::Told {
             // What is left of a life is told as a span, and grows by the time that a copy is on its way.
-            let felt = self.history.between(job.asked_at, sent) != 0;
-            let slack = 3 * SECOND
-                + if felt { OLDEST_BYTES } else { 0 }
-                + job.wish.ttl / 50
-                + self.history.overlap(job.asked_at, sent)
-                + self.clocks_set_by;
-            if sent > job.told_at + job.wish.ttl + slack {
-                let late = (sent - job.told_at - job.wish.ttl) / MS;
-                self.violate(now, "delivered after expiry", format!("job {number}, {late} ms late"));
+            let faults = self.faults(job, job.asked_at, sent);
+            let end = job.told_at + job.wish.ttl + 3 * SECOND + job.wish.ttl / 50 + self.clocks_set_by;
+            if sent > end {
+                let in_transit = OLDEST_BYTES + self.history.overlap(self.holders(job), job.asked_at, sent);
+                let text = format!("job {number}, {} ms late", (sent - job.told_at - job.wish.ttl) / MS);
+                let faults = if sent > end + in_transit { 0 } else { faults };
+                self.violate_unless(faults, now, "delivered after expiry", text);
             }
         }
         let job = &self.jobs[number];
@@ -486,10 +510,14 @@ impl Ledger {
             self.violate(now, "refused and delivered", format!("job {number} by node {node}"));
         }
         let job = &self.jobs[number];
-        if sent > job.fast_acked_at.saturating_add(CALM_SLACK)
-            && self.history.between(job.asked_at, sent) == 0
-        {
-            self.violate(now, "delivered after FASTACK", format!("job {number} by node {node}"));
+        if sent > job.fast_acked_at.saturating_add(CALM_SLACK) {
+            let faults = self.faults(job, job.asked_at, sent);
+            self.violate_unless(
+                faults,
+                now,
+                "delivered after FASTACK",
+                format!("job {number} by node {node}"),
+            );
         }
         self.judge_pause(number, node, sent, now);
         let job = &self.jobs[number];
@@ -511,6 +539,7 @@ impl Ledger {
         }
         if job.is_at_most_once() && job.deliveries > 0 && job.fate.stale {
             self.counts.at_most_once_stale += 1;
+            self.counts.exemptions.count("RETRY 0 delivered twice", "its node lost AOF records");
             return;
         }
         if job.is_at_most_once() && job.deliveries > 0 {
@@ -530,23 +559,20 @@ impl Ledger {
         let Some((from, until)) = self.jobs[number].held.take() else { return };
         let ends = [Kind::Crash, Kind::CrashAgain, Kind::PowerLoss];
         let harmless = ends.iter().fold(0, |mask, kind| mask | 1 << *kind as u8);
-        let known = self.history.between(self.jobs[number].asked_at, from + 5 * SECOND) == 0;
-        let faults = self.history.between(from, sent) & !harmless;
+        let job = &self.jobs[number];
         let slack = SECOND / 10 + (until - from) / 50;
-        if known && faults == 0 && sent + slack < until {
-            let early = (until - sent) / MS;
-            self.violate(
-                now,
-                "delivered before its pause was over",
-                format!("job {number} by node {node}, {early} ms early"),
-            );
+        if sent + slack < until {
+            let faults =
+                self.faults(job, job.asked_at, from + 5 * SECOND) | self.faults(job, from, sent) & !harmless;
+            let text = format!("job {number} by node {node}, {} ms early", (until - sent) / MS);
+            self.violate_unless(faults, now, "delivered before its pause was over", text);
         }
     }
 
     /// Why a job was delivered once more.
     fn cause(&mut self, number: usize, node: usize, sent: u64, now: u64) -> String {
         let job = &self.jobs[number];
-        let faults = self.history.between(job.asked_at, sent);
+        let faults = self.faults(job, job.asked_at, sent);
         let chief = History::chief(faults);
         if job.acked_at != u64::MAX && sent > job.acked_at + CALM_SLACK {
             let since = (sent - job.acked_at) / MS;
@@ -555,11 +581,15 @@ impl Ledger {
                 || job.fate.holder_forgotten
                 || job.fate.copies_lost > 0
                 || self.operators_forgot(job, sent);
-            let whole = self.history.was_whole_for(SPREAD, acked_at, sent);
-            if faults == 0 || (whole && !forgot && !job.cancelled) {
-                let text = format!("job {number} by node {node}, {since} ms after the acknowledgement");
-                self.violate(now, "delivered after acknowledgement", text);
-            }
+            let whole = self.history.was_whole_for(self.holders(job), SPREAD, acked_at, sent);
+            let text = format!("job {number} by node {node}, {since} ms after the acknowledgement");
+            let has_spread = whole && !forgot && !job.cancelled;
+            self.violate_unless(
+                if has_spread { 0 } else { faults },
+                now,
+                "delivered after acknowledgement",
+                text,
+            );
             return format!("after ack: {}", chief.map_or("no fault".to_owned(), |kind| format!("{kind:?}")));
         }
         let job = &self.jobs[number];
@@ -577,10 +607,12 @@ impl Ledger {
             return "lease ran out".to_owned();
         }
         let (from, moved) = (job.last_node, job.fate.moved);
-        if faults == 0 && !moved {
+        if faults == 0 && moved {
+            self.counts.exemptions.count("lease cut short", "no fault, moved between nodes");
+        } else {
             let (passed, retry) = (passed / MS, retry / MS);
             let text = format!("job {number} by node {node}, {passed} ms after node {from}, of {retry} ms");
-            self.violate(now, "lease cut short", text);
+            self.violate_unless(faults, now, "lease cut short", text);
         }
         let same = match (moved && faults == 0, from == node) {
             // While a job is on its way from one node to another, nobody answers a holder that announces itself.
@@ -616,8 +648,8 @@ impl Ledger {
     fn operators_forgot(&self, job: &Job, now: u64) -> bool {
         let forgetting = 1 << Kind::NewId as u8 | 1 << Kind::MemoryCritical as u8 | 1 << Kind::Forget as u8;
         // Another cluster cannot know what was acknowledged in this one.
-        let elsewhere = self.history.between(job.acked_at, job.acked_at) & (1 << Kind::Merge as u8) != 0;
-        elsewhere || self.history.between(job.asked_at, now) & forgetting != 0
+        let elsewhere = self.faults(job, job.acked_at, job.acked_at) & (1 << Kind::Merge as u8) != 0;
+        elsewhere || self.faults(job, job.asked_at, now) & forgetting != 0
     }
 
     /// Whether a worker was told that this job is acknowledged, neither operators nor disks made nodes forget it, and it
@@ -880,7 +912,7 @@ impl Ledger {
     /// Whether something may have taken an at-most-once job on its way.
     fn may_be_lost(&self, job: &Job, now: u64) -> bool {
         // What a node gets from one that it has forgotten meanwhile it does not take.
-        let forgot = self.history.between(job.asked_at, now) & (1 << Kind::Forget as u8) != 0;
+        let forgot = self.faults(job, job.asked_at, now) & (1 << Kind::Forget as u8) != 0;
         job.fate.excused || forgot || self.may_have_no_copy(job)
     }
 
@@ -888,7 +920,7 @@ impl Ledger {
     /// before anybody has confirmed anything, and the others may refuse or not be reached.
     fn may_have_no_copy(&self, job: &Job) -> bool {
         let external = 1 << Kind::Leave as u8 | 1 << Kind::MemoryHigh as u8 | 1 << Kind::MemoryCritical as u8;
-        job.wish.asynchronous && self.history.between(job.asked_at, job.told_at) & external != 0
+        job.wish.asynchronous && self.faults(job, job.asked_at, job.told_at) & external != 0
     }
 
     /// Whether copies of this at-most-once job may stay until it expires: it was delivered, or lost on its way to where
@@ -906,7 +938,7 @@ impl Ledger {
             return !job.fate.excused;
         }
         // Short of memory, nodes give up copies of which others have more.
-        let evicted = self.history.between(job.asked_at, now) & (1 << Kind::MemoryCritical as u8) != 0;
+        let evicted = self.faults(job, job.asked_at, now) & (1 << Kind::MemoryCritical as u8) != 0;
         let lost = if job.wish.sync { job.fate.disks_lost } else { job.fate.copies_lost };
         !evicted && lost + job.fate.copies_withdrawn < job.copies_promised()
     }
@@ -915,8 +947,20 @@ impl Ledger {
     pub fn judge_the_end(&mut self, now: u64) {
         for number in 0..self.jobs.len() {
             let job = &self.jobs[number];
-            self.counts.at_most_once_excused +=
-                u64::from(job.is_at_most_once() && job.fate.excused && job.deliveries == 0);
+            let is_undelivered = job.is_at_most_once() && job.deliveries == 0;
+            self.counts.at_most_once_excused += u64::from(is_undelivered && job.fate.excused);
+            let is_wanted = job.outcome == Outcome::Told
+                && !job.cancelled
+                && !job.ack_tried
+                && job.asked_at + job.wish.ttl > now;
+            if is_undelivered && is_wanted && self.may_be_lost(job, now) {
+                let cause = if job.fate.excused {
+                    "its copy or a message with it was lost"
+                } else {
+                    "FORGET or ASYNC"
+                };
+                self.counts.exemptions.count("RETRY 0 lost", cause);
+            }
             if !self.is_pending(number, now) {
                 continue;
             }
@@ -924,10 +968,18 @@ impl Ledger {
             let id = text(&job.id.unwrap_or([b'?'; 40]));
             if job.fate.gone && !self.is_broken_promise(job, now) {
                 self.counts.lost_beyond += 1;
+                let lost = if job.wish.sync { job.fate.disks_lost } else { job.fate.copies_lost };
+                let promised = job.copies_promised();
+                let cause = match lost + job.fate.copies_withdrawn {
+                    lost if lost < promised => "a holder was above 95 % of its memory".to_owned(),
+                    _ => format!("{promised} of {promised} promised copies lost"),
+                };
+                self.counts.exemptions.count("lost", &cause);
                 continue;
             }
             if self.may_have_no_copy(job) {
                 self.counts.lost_unconfirmed += 1;
+                self.counts.exemptions.count("lost", "ASYNC at a node that keeps no copy");
                 continue;
             }
             let job = &self.jobs[number];

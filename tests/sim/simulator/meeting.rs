@@ -29,7 +29,9 @@ impl World {
         let node = self.plan.seed as usize / 7 % self.plan.nodes;
         let Some(engine) = &self.nodes[node].engine else { return };
         let waits = engine.queue_facts(QUEUE).is_some_and(|queue| queue.blocked > 0);
-        let forgot = self.ledger.history.count(&[Kind::Forget], self.calm_since, self.now) > 0;
+        let forgot =
+            self.ledger.history.count(&[Kind::Forget], super::history::ALL_NODES, self.calm_since, self.now)
+                > 0;
         let bound = if self.plan.rc1 != 0 || forgot { BOUND_BY_REPETITION } else { BOUND };
         match self.meeting.clone() {
             Meeting::WorkerWaits if !waits => self.request_as(WORKER, node, &[b"GETJOB", b"FROM", QUEUE]),

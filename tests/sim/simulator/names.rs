@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::chance::Chance;
-use super::history::History;
+use super::history::{Exemptions, History};
 use super::ledger::{Id, text};
 use super::plan::{Kind, MS, Plan, SECOND};
 use super::resp;
@@ -77,6 +77,7 @@ pub struct Names {
     pub answers: u64,
     /// The keys that had a second job, and the fault that explains it best.
     pub doubled: BTreeMap<u64, Kind>,
+    pub exemptions: Exemptions,
 }
 
 /// What the client asks for.
@@ -135,9 +136,11 @@ impl Names {
     pub fn has_key(&mut self, key: u64, id: Id, history: &History, now: u64) -> Option<String> {
         self.answers += 1;
         let (first, since) = *self.keys.entry(key).or_insert((id, now));
-        let excuse = History::chief(history.between(since, now) & mask(&EXCUSES_KEYS));
-        if let Some(cause) = excuse.filter(|_| first != id) {
-            self.doubled.entry(key).or_insert(cause);
+        let excuse =
+            History::chief(history.between(history.holders([first, id]), since, now) & mask(&EXCUSES_KEYS));
+        if let Some(cause) = excuse.filter(|_| first != id && !self.doubled.contains_key(&key)) {
+            self.doubled.insert(key, cause);
+            self.exemptions.count("two jobs of one key", &format!("{cause:?}"));
         }
         (first != id && excuse.is_none())
             .then(|| format!("key {key} has the jobs {} and {}", text(&first), text(&id)))
@@ -154,8 +157,13 @@ impl Names {
     ) -> Option<String> {
         let (first, since) = *self.ticks.entry(due.to_vec()).or_insert((id, now));
         let from = since.saturating_sub(60 * SECOND);
-        let excused = history.between(from, now) & mask(&EXCUSES_TICKS) != 0
-            || plan.wall_skew > plan.node_timeout_ms * MS;
+        let faults = history.between(history.holders([first, id]), from, now) & mask(&EXCUSES_TICKS);
+        let excused = faults != 0 || plan.wall_skew > plan.node_timeout_ms * MS;
+        match faults {
+            _ if first == id || !excused => {}
+            0 => self.exemptions.count("two jobs for one time", "clock skew above the node timeout"),
+            _ => self.exemptions.count_fault("two jobs for one time", faults),
+        }
         (first != id && !excused)
             .then(|| format!("{} has the jobs {} and {}", text(due), text(&first), text(&id)))
     }

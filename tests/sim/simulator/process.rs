@@ -160,6 +160,9 @@ impl World {
         let header = self.header(node);
         let now = self.nodes[node].clock.tick(self.now);
         let receiver = self.conns[&conn].hosts[1 - way];
+        for id in copies_in(message) {
+            self.ledger.history.add_holders(id, 1 << node | 1 << receiver);
+        }
         let (time, name) = (self.now, message.name());
         self.trace.note(time, || format!("n{node} > n{receiver} {}", describe(message)));
         self.coverage.sent(name);
@@ -318,6 +321,9 @@ impl World {
     fn execute(&mut self, node: usize, client: ClientId, conn: Option<u64>, args: Args<'_>) {
         let now = self.now;
         self.trace.note(now, || format!("n{node} < {} {}", client.0, show_args(&args)));
+        for id in args.iter().filter(|arg| arg.starts_with(b"D-")).filter_map(|arg| arg.try_into().ok()) {
+            self.ledger.history.add_holders(id, 1 << node);
+        }
         let spec = command::resolve(&COMMANDS, &args).expect("clients know the commands");
         if spec.needs_working_aof()
             && let Some(failure) = self.nodes[node].log.as_ref().and_then(|log| log.failure.as_ref())
@@ -549,6 +555,17 @@ fn describe(message: &Message<'_>) -> String {
             format!("{} with {} entries", message.name(), gossip.len())
         }
         other => format!("{other:?}"),
+    }
+}
+
+/// The jobs of which the receiver is sent a copy.
+fn copies_in(message: &Message<'_>) -> Vec<Id> {
+    match message {
+        Message::ReplJob { job, .. } | Message::SyncJob { job } => vec![job.id.text()],
+        Message::ReplJobs { first, others } => {
+            others.iter().map(|job| job.id).chain([first.id]).map(|id| id.text()).collect()
+        }
+        other => handed_over(other),
     }
 }
 

@@ -43,7 +43,9 @@ impl Meter {
             self.judge(sent, SHORT_SPAN, ADDED_BY_A_CUT)?;
         }
         // As the manual says: one job for each node that becomes the home, and for each worker whose permit was held up.
-        let faults = history.count(&Kind::ALL, sent.saturating_sub(LONG_SPAN), sent);
+        // A limit belongs to a queue, which all nodes serve.
+        let faults =
+            history.count(&Kind::ALL, super::history::ALL_NODES, sent.saturating_sub(LONG_SPAN), sent);
         self.judge(sent, LONG_SPAN, MOST_ADDED.min(faults * (plan.nodes + plan.workers)))
     }
 

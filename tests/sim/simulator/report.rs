@@ -77,6 +77,7 @@ impl Totals {
         self.hash ^= super::chance::mix(outcome.hash ^ outcome.seed);
         self.coverage.add(&outcome.coverage);
         let (into, from) = (&mut self.counts, &outcome.counts);
+        into.exemptions.add(&from.exemptions);
         into.adds += from.adds;
         into.told += from.told;
         into.refused += from.refused;
@@ -118,7 +119,7 @@ impl Totals {
             entries.into_iter().map(|(key, count)| (key, serde_json::Value::from(count))).collect()
         };
         let counts = &self.counts;
-        let value = serde_json::json!({
+        let mut value = serde_json::json!({
             "commit": commit,
             "seeds": format!("{}..{}", seeds.start, seeds.end),
             "count": self.seeds,
@@ -161,6 +162,7 @@ impl Totals {
             "times_real_time": round(simulated / wall),
             "events_per_second": round(self.events as f64 / wall),
         });
+        value["exemptions"] = serde_json::json!(counts.exemptions.0);
         value.to_string()
     }
 
@@ -179,6 +181,9 @@ impl Totals {
             self.failed.len(),
             self.violations
         );
+        for (check, causes) in &self.counts.exemptions.0 {
+            let _ = writeln!(text, "exempted {} times \"{check}\": {causes:?}", causes.values().sum::<u64>());
+        }
         let _ = writeln!(text, "extra deliveries: {:?}", self.counts.extra);
         let _ =
             writeln!(text, "cells {reached} of {all}; never reached: {}", self.coverage.missing().join(", "));

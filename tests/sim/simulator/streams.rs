@@ -34,6 +34,7 @@ impl World {
         let (hosts, broken) = (state.hosts, state.broken);
         if way == 1 && matches!(state.purpose, Purpose::Client { .. }) {
             piece.only_here = ids_in(&piece.bytes);
+            piece.only_here.iter().for_each(|id| self.ledger.history.add_holders(*id, 1 << hosts[1]));
         }
         if broken {
             return self.lose(piece);

@@ -12,6 +12,7 @@ use super::chance::Chance;
 use super::client::{Client, Role};
 use super::clock::NodeClock;
 use super::coverage::Coverage;
+use super::history::Scope;
 use super::ledger::Ledger;
 use super::meeting::Meeting;
 use super::node::Node;
@@ -99,7 +100,7 @@ pub struct World {
     /// Whether the clusters of the beginning were seen to be whole.
     pub founded: bool,
     /// Faults that have ended and after which not all nodes have met yet.
-    pub unmet: Vec<Kind>,
+    pub unmet: Vec<(Kind, Scope)>,
     /// Whether the holders of jobs were counted.
     pub counted: bool,
     /// What had been said when everything was at rest.
@@ -200,7 +201,7 @@ impl World {
             self.nodes.push(node);
         }
         if self.plan.loss_permille > 0 {
-            self.ledger.history.begin(Kind::Loss, 0);
+            self.ledger.history.begin(Kind::Loss, Scope::EVERYWHERE, 0);
         }
         for index in 0..self.plan.nodes {
             self.start_node(index);

@@ -1,7 +1,7 @@
 //! Batches: workers get all jobs of an ADDJOBS or none, and all if the producer was told their IDs.
 
 use super::super::chance::Chance;
-use super::{Book, Court, Delivery, Move, Play, TERMS, Verdict, demand};
+use super::{Book, Court, Delivery, Move, Play, TERMS, Verdict};
 
 const SIZE: usize = 3;
 
@@ -26,13 +26,16 @@ impl Play for Batches {
         court.must_be_delivered(number, "batches")?;
         let (job, first) = (&court.book.jobs[number], &court.book.jobs[number - number % SIZE]);
         let is_whole = job.deliveries.is_empty() == first.deliveries.is_empty();
+        let exposure = court.exposure(&[number, number - number % SIZE], None);
         // A batch that was not confirmed may have had one copy only.
-        let may_have_lost =
-            court.faults(super::KILLS, job.asked_at) + court.faults(super::LOSSES, job.asked_at) > 0;
+        let may_have_lost = exposure.faults(super::KILLS) + exposure.faults(super::LOSSES) > 0;
         // A holder that hears too late that a batch was given up has delivered a part of it by then.
-        let was_given_up_late = job.confirmed_at.is_none() && court.faults(super::CUTS, job.asked_at) > 0;
-        demand(is_whole || may_have_lost || was_given_up_late, "part of a batch", || {
-            format!("job {number} and the first of its batch differ")
-        })
+        let was_given_up_late = job.confirmed_at.is_none() && exposure.faults(super::CUTS) > 0;
+        exposure.demand(
+            is_whole,
+            || may_have_lost || was_given_up_late,
+            "part of a batch",
+            || format!("job {number} and the first of its batch differ"),
+        )
     }
 }

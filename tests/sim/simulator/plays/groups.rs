@@ -5,7 +5,7 @@
 
 use super::super::chance::Chance;
 use super::super::plan::{Kind, SECOND};
-use super::{About, Book, CUTS, Court, Delivery, KILLS, LOSSES, Move, Play, TERMS, Verdict, demand};
+use super::{About, Book, CUTS, Court, Delivery, Exposure, KILLS, LOSSES, Move, Play, TERMS, Verdict};
 
 const GROUPS: usize = 3;
 
@@ -17,10 +17,9 @@ pub const STRICT: Groups = Groups { is_strict: true };
 pub const SOFT: Groups = Groups { is_strict: false };
 
 impl Groups {
-    fn is_excused(&self, court: &Court<'_>, since: u64) -> bool {
-        let is_apart =
-            court.faults(CUTS, since) > 0 || court.faults(KILLS, since) > 1 || court.may_have_lost(since);
-        court.faults(LOSSES, since) > 0 || (!self.is_strict && is_apart)
+    fn is_excused(&self, exposure: &Exposure<'_>) -> bool {
+        let is_apart = exposure.faults(CUTS) > 0 || exposure.faults(KILLS) > 1 || exposure.may_have_lost();
+        exposure.faults(LOSSES) > 0 || (!self.is_strict && is_apart)
     }
 }
 
@@ -51,28 +50,34 @@ impl Play for Groups {
     fn judge(&self, court: &Court<'_>, delivery: &Delivery) -> Verdict {
         let (number, job) = (delivery.number, &court.book.jobs[delivery.number]);
         for (other, entry) in court.book.jobs.iter().enumerate().skip(number % GROUPS).step_by(GROUPS) {
-            let since = entry.asked_at.min(job.asked_at);
             let is_open = other != number && entry.ack_sent_at.is_none_or(|at| at > delivery.sent);
             let is_early = is_open && entry.precedes(job);
-            demand(!is_early || self.is_excused(court, since), "out of order", || {
-                format!("job {number} came before job {other} was done")
-            })?;
-
             let is_beside = is_open
                 && entry.deliveries.iter().any(|its| its.sent.abs_diff(delivery.sent) < SECOND / 1000);
-            demand(!is_beside || court.faults(&Kind::ALL, since) > 0, "two of a group", || {
-                format!("jobs {number} and {other} came together")
-            })?;
-
             let is_against_order = |its: &Delivery| {
                 its.token == delivery.token
                     || if its.token < delivery.token { job.precedes(entry) } else { entry.precedes(job) }
             };
+            let grows = !self.is_strict || !entry.deliveries.iter().any(is_against_order);
+            if !is_early && !is_beside && grows {
+                continue;
+            }
+            let exposure = court.exposure(&[number, other], Some(delivery));
+            exposure.demand(
+                !is_early,
+                || self.is_excused(&exposure),
+                "out of order",
+                || format!("job {number} came before job {other} was done"),
+            )?;
+            exposure.demand(
+                !is_beside,
+                || exposure.faults(&Kind::ALL) > 0,
+                "two of a group",
+                || format!("jobs {number} and {other} came together"),
+            )?;
             // A node above 95 % of its memory forgets acknowledgements, and other holders then deliver the jobs again.
-            let is_excused =
-                || self.is_excused(court, since) || court.faults(&[Kind::MemoryCritical], since) > 0;
-            let grows = !self.is_strict || !entry.deliveries.iter().any(is_against_order) || is_excused();
-            demand(grows, "token out of order", || {
+            let is_excused = || self.is_excused(&exposure) || exposure.faults(&[Kind::MemoryCritical]) > 0;
+            exposure.demand(grows, is_excused, "token out of order", || {
                 format!("the tokens of jobs {number} and {other} contradict their order")
             })?;
         }

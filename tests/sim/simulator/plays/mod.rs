@@ -10,11 +10,14 @@ mod purge;
 mod replay;
 mod topics;
 
+use std::cell::RefCell;
+
 use disque::aof::SyncPolicy;
 use disque::engine::JobDetails;
 
 use super::chance::Chance;
-use super::history::History;
+use super::history::{ALL_NODES, Exemptions, History, Nodes};
+use super::ledger::Id;
 use super::plan::{Kind, Plan};
 use super::resp::Value;
 
@@ -168,6 +171,8 @@ impl Delivery {
 pub struct Entry {
     asked_at: u64,
     confirmed_at: Option<u64>,
+    /// The ID that the producer got.
+    id: Option<Id>,
     deliveries: Vec<Delivery>,
     /// When a worker first sent an acknowledgement, and a producer a commit.
     ack_sent_at: Option<u64>,
@@ -214,7 +219,11 @@ impl Book {
         match (about, reply) {
             (_, Value::Error(_)) => {}
             (About::Add(numbers), _) => {
-                self.jobs[numbers.clone()].iter_mut().for_each(|job| job.confirmed_at = Some(now))
+                for (place, job) in self.jobs[numbers.clone()].iter_mut().enumerate() {
+                    job.confirmed_at = Some(now);
+                    job.id =
+                        reply.items().get(place).unwrap_or(reply).bytes().and_then(|id| id.try_into().ok());
+                }
             }
             (About::Order(number), _) => self.orders[*number].confirmed_at = Some(now),
             (About::Ack(number, queue), Value::Int(1)) => self.jobs[*number].acked.push((queue.clone(), now)),
@@ -233,39 +242,91 @@ pub struct Court<'a> {
     pub history: &'a History,
     pub plan: &'a Plan,
     pub now: u64,
+    pub exemptions: RefCell<Exemptions>,
+}
+
+/// The faults at the nodes of some jobs, from some time until now.
+#[derive(Clone, Copy)]
+struct Exposure<'a> {
+    court: &'a Court<'a>,
+    nodes: Nodes,
+    since: u64,
+}
+
+impl Exposure<'_> {
+    /// How many such faults could be felt.
+    fn faults(&self, kinds: &[Kind]) -> usize {
+        self.court.history.count(kinds, self.nodes, self.since, self.court.now)
+    }
+
+    /// Whether the faults can have taken all copies of a job: two, but for a node that is alone.
+    fn may_have_lost(&self) -> bool {
+        let plan = self.court.plan;
+        let kills = if is_durable(plan) { 0 } else { self.faults(KILLS) };
+        let losses = kills + self.faults(LOSSES);
+        // A node with a new identity, or one that was emptied, is alone or knows no policy for a moment; for good, if all were emptied.
+        self.faults(&[Kind::NewId, Kind::Flush, Kind::Forget]) > 0
+            || self.court.ever(&[Kind::NewId, Kind::Flush]) >= plan.nodes
+            || (losses > 0 && losses + self.faults(&[Kind::Leave]) >= plan.nodes.min(2))
+    }
+
+    /// Like [`demand`], but a failure for which `is_exempt` holds is only counted.
+    fn demand(
+        &self,
+        holds: bool,
+        is_exempt: impl FnOnce() -> bool,
+        promise: &'static str,
+        what: impl FnOnce() -> String,
+    ) -> Verdict {
+        if holds || !is_exempt() {
+            return demand(holds, promise, what);
+        }
+        let faults = self.court.history.between(self.nodes, self.since, self.court.now);
+        self.court.exemptions.borrow_mut().count_fault(promise, faults);
+        Ok(())
+    }
 }
 
 impl Court<'_> {
-    /// How many such faults could be felt from a time until now.
-    fn faults(&self, kinds: &[Kind], since: u64) -> usize {
-        self.history.count(kinds, since, self.now)
+    /// How many such faults there were at any node.
+    fn ever(&self, kinds: &[Kind]) -> usize {
+        self.history.count(kinds, ALL_NODES, 0, self.now)
     }
 
-    /// Whether faults since then can have taken all copies of a job: two, but for a node that is alone.
-    fn may_have_lost(&self, since: u64) -> bool {
-        let kills = if is_durable(self.plan) { 0 } else { self.faults(KILLS, since) };
-        let losses = kills + self.faults(LOSSES, since);
-        // A node with a new identity, or one that was emptied, is alone or knows no policy for a moment; for good, if all were emptied.
-        self.faults(&[Kind::NewId, Kind::Flush, Kind::Forget], since) > 0
-            || self.faults(&[Kind::NewId, Kind::Flush], 0) >= self.plan.nodes
-            || (losses > 0 && losses + self.faults(&[Kind::Leave], since) >= self.plan.nodes.min(2))
+    /// What these entries of the book have been exposed to since the first was asked for.
+    fn exposure(&self, numbers: &[usize], delivery: Option<&Delivery>) -> Exposure<'_> {
+        let entries = || numbers.iter().map(|number| &self.book.jobs[*number]);
+        let deliveries = entries().flat_map(|entry| &entry.deliveries).chain(delivery);
+        let ids = deliveries.filter_map(|delivery| delivery.id.as_bytes().try_into().ok());
+        let nodes = self.history.holders(ids.chain(entries().filter_map(|entry| entry.id)));
+        Exposure { court: self, nodes, since: entries().map(|entry| entry.asked_at).min().unwrap_or(0) }
     }
 
     fn must_be_delivered(&self, number: usize, queue: &str) -> Verdict {
-        let job = &self.book.jobs[number];
-        let is_kept =
-            job.confirmed_at.is_none() || job.was_delivered_from(queue) || self.may_have_lost(job.asked_at);
-        demand(is_kept, "job of a play lost", || format!("job {number} never came from {queue}"))
+        let (job, mut exposure) = (&self.book.jobs[number], self.exposure(&[number], None));
+        // The ID of a job that a replay made and lost is known to no client, and neither are its nodes.
+        if queue == "again" {
+            exposure.nodes = ALL_NODES;
+        }
+        let is_kept = job.confirmed_at.is_none() || job.was_delivered_from(queue);
+        exposure.demand(
+            is_kept,
+            || exposure.may_have_lost(),
+            "job of a play lost",
+            || format!("job {number} never came from {queue}"),
+        )
     }
 
     /// All deliveries of an entry from one queue are one job. Without a fault, none follows the acknowledgement.
     fn must_be_one_job(&self, delivery: &Delivery) -> Verdict {
         let Delivery { number, queue, id, sent, .. } = delivery;
-        let job = &self.book.jobs[*number];
+        let (job, exposure) = (&self.book.jobs[*number], self.exposure(&[*number], Some(delivery)));
         let has_one_id = job.deliveries.iter().all(|other| other.queue != *queue || other.id == *id);
         let was_done = job.acked.iter().any(|(other, at)| other == queue && at + super::plan::SECOND < *sent);
-        let is_once = has_one_id && (!was_done || self.faults(&Kind::ALL, job.asked_at) > 0);
-        demand(is_once, "job of a play doubled", || format!("job {number} came again from {queue}, as {id}"))
+        let is_exempt = || has_one_id && exposure.faults(&Kind::ALL) > 0;
+        exposure.demand(has_one_id && !was_done, is_exempt, "job of a play doubled", || {
+            format!("job {number} came again from {queue}, as {id}")
+        })
     }
 }
 

@@ -3,8 +3,9 @@
 //! A purge goes by the wall clocks, so it says nothing of the jobs that are nearer to it than the clocks are apart.
 
 use super::super::chance::Chance;
+use super::super::history::ALL_NODES;
 use super::super::plan::{Kind, SECOND};
-use super::{About, Book, Court, Delivery, Entry, LOSSES, Move, Play, TERMS, Verdict, demand};
+use super::{About, Book, Court, Delivery, Entry, Exposure, LOSSES, Move, Play, TERMS, Verdict};
 
 /// How long a whole cluster needs until each node has compared its policies with each other node.
 const SPREADING: u64 = 40 * SECOND;
@@ -14,7 +15,7 @@ pub struct Purge;
 /// How far the clocks of two nodes can be apart; `None` once a fault has moved them.
 fn skew(court: &Court<'_>) -> Option<u64> {
     let drift = 2 * court.plan.drift_ppm * court.now / 1_000_000;
-    (court.faults(&[Kind::ClockJump, Kind::Drift, Kind::Freeze], 0) == 0)
+    (court.ever(&[Kind::ClockJump, Kind::Drift, Kind::Freeze]) == 0)
         .then_some(2 * court.plan.wall_skew + drift + SECOND / 100)
 }
 
@@ -40,14 +41,22 @@ impl Play for Purge {
         let (Some(skew), Some(added)) = (skew(court), court.book.jobs[delivery.number].confirmed_at) else {
             return Ok(());
         };
-        let has_spread = |at: u64| match court.faults(&Kind::ALL, at) {
-            0 => at + SECOND < delivery.sent,
-            _ => court.faults(LOSSES, at) == 0 && court.history.was_whole_for(SPREADING, at, delivery.sent),
+        let later = court.book.orders.iter().filter(|purge| added + skew < purge.asked_at);
+        let times: Vec<u64> =
+            later.filter_map(|purge| purge.confirmed_at).filter(|at| at + SECOND < delivery.sent).collect();
+        // A purge is a policy, which any node may have to pass on.
+        let after = |since| Exposure { court, nodes: ALL_NODES, since };
+        let has_spread = |at: &u64| {
+            after(*at).faults(&Kind::ALL) == 0
+                || (after(*at).faults(LOSSES) == 0
+                    && court.history.was_whole_for(ALL_NODES, SPREADING, *at, delivery.sent))
         };
-        let mut later = court.book.orders.iter().filter(|purge| added + skew < purge.asked_at);
-        demand(!later.any(|purge| purge.confirmed_at.is_some_and(has_spread)), "purged job is back", || {
-            format!("job {}", delivery.number)
-        })
+        after(added).demand(
+            times.is_empty(),
+            || !times.iter().any(has_spread),
+            "purged job is back",
+            || format!("job {}", delivery.number),
+        )
     }
 
     fn judge_at_rest(&self, court: &Court<'_>, number: usize) -> Verdict {

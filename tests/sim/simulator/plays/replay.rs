@@ -41,7 +41,7 @@ impl Play for Replay {
         let was_kept =
             court.book.jobs[number].acked.iter().any(|(queue, at)| queue == "kept" && *at < court.plan.storm);
         // A replay ends at the present, which lies before some jobs once a clock was set back.
-        let is_in_range = court.faults(&[Kind::ClockJump], 0) == 0;
+        let is_in_range = court.ever(&[Kind::ClockJump]) == 0;
         court.must_be_delivered(number, if was_kept && is_in_range { "again" } else { "kept" })
     }
 }
