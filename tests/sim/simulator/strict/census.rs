@@ -83,6 +83,9 @@ impl Census {
                 && job.attribute("due").map(str::as_bytes) == due.map(|(_, time)| time)
         };
         if let Some(index) = known.iter().find(|index| is_same(&self.jobs[**index])) {
+            // A replica's TTL counts from its arrival, so a slow link extends it.
+            let job = &mut self.jobs[*index];
+            job.expires = job.expires.min(from_unix_ms(image.expires_at.0));
             return *index;
         }
         let index = self.jobs.len();

@@ -158,6 +158,7 @@ pub struct Timeline {
     pub staying: Vec<(u64, u32)>,
     /// How long a healthy cluster may take to restore missing replicas.
     pub repair_time: u64,
+    pub node_timeout: u64,
 }
 
 impl Timeline {
@@ -178,6 +179,24 @@ impl Timeline {
     /// How many of these nodes lost data.
     pub fn data_losses(&self, nodes: Nodes, from: u64, to: u64) -> u32 {
         self.during(from, to).filter(|entry| entry.loses_data && entry.affects(nodes)).count() as u32
+    }
+
+    /// How many nodes a majority may have taken for failed during a drain in this time. A drain does not wait for those.
+    pub fn failed_during_drains(&self, from: u64, to: u64) -> u32 {
+        let drains = self.during(from, to).filter(|entry| entry.kind.drains());
+        let cut_off = |drain: &Disruption| {
+            let is_long =
+                |fault: &&Disruption| fault.from + self.node_timeout <= fault.recovered().min(drain.until);
+            let faults = self.during(drain.from, drain.until).filter(is_long);
+            faults
+                .map(|fault| match fault.kind {
+                    Kind::Partition => self.fewest_staying(drain.from, drain.from) / 2,
+                    Kind::OneWay | Kind::Latency | Kind::Stall => 1,
+                    _ => 0,
+                })
+                .sum()
+        };
+        drains.map(cut_off).max().unwrap_or(0)
     }
 
     /// Whether a node may have forgotten the end of a job: it lost data, evicted, or crashed while its disk was full.

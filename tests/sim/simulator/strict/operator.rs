@@ -67,6 +67,7 @@ impl Operator {
                 entries: Vec::new(),
                 staying: vec![(0, scenario.nodes as u32)],
                 repair_time,
+                node_timeout: scenario.node_timeout_ms * MS,
             },
             violations: Vec::new(),
             members: (1 << scenario.nodes) - 1,

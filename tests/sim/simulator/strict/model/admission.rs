@@ -75,7 +75,11 @@ impl<'a> Model<'a> {
             "MISCONF" => had(&[Kind::DiskFull]),
             // The shortest timeout is less than a few round trips and fsyncs.
             "NOREPL" => {
-                !self.timeline.is_quiet(from, to) || to < from + PROPAGATION || error.contains("job removed")
+                !self.timeline.is_quiet(from, to)
+                    || to < from + PROPAGATION
+                    || error.contains("job removed")
+                    // Without `bcast`, PAUSE resumes a queue at one node, and the others still refuse replicas.
+                    || policy("pause").may_be(&["in", "all"])
             }
             "ERR" if error.contains("DELAY") => family.has("TTL") || policy("ttl").may_be_on(),
             "ERR" if error.contains("RETRY") || error.contains("GROUP") => {
@@ -186,7 +190,21 @@ impl<'a> Model<'a> {
                 .families
                 .iter()
                 .any(|any| any.has("REPLACE") && any.option("DEDUP") == family.option("DEDUP"));
+            // A prepared job has its key from the commit on. Before that it stands only for another prepared job.
+            let is_committed = job.effective(&["ENQUEUE"]).any(|call| self.settled(call) <= family.sent);
+            let has_key = match (other.has("PREPARED"), family.has("PREPARED")) {
+                (true, false) => is_committed,
+                (false, true) => other.finished < family.sent,
+                _ => true,
+            };
+            // THEN passes the key of the acknowledged job on, whatever window covers it.
+            let passes_key_on = family.source == Source::Chain
+                && self
+                    .with_key(family)
+                    .any(|last| last.id == family.call().word(1) && (last.id == job.id || !lives));
             (lives || is_in_window)
+                && has_key
+                && !passes_key_on
                 && other.id.is_some()
                 && !may_be_replaced
                 && !is_hidden

@@ -274,8 +274,14 @@ impl<'a> Model<'a> {
         }) {
             let (at, line) = (call.sent, call.words.join(" "));
             let later = job.deliveries.iter().find(|other| other.at > delivery.at && other.at <= at);
-            let had_effect =
-                call.succeeded() && call.reply() != Some(&Reply::Int(0)) && delivery.token.is_some();
+            // After the job's end, THEN can only be told from its own repetition by whether the successor is new.
+            let adds_nothing = call.has("THEN")
+                && job.gone() < at
+                && self.families.iter().all(|next| !std::ptr::eq(next.call(), *call) || next.jobs.is_empty());
+            let had_effect = call.succeeded()
+                && !adds_nothing
+                && call.reply() != Some(&Reply::Int(0))
+                && delivery.token.is_some();
             if let Some(later) =
                 later.filter(|later| later.at + PROPAGATION < at && had_effect && call.has("TOKEN"))
                 && self.timeline.is_quiet(later.at, at)

@@ -110,9 +110,11 @@ impl<'a> Model<'a> {
             () if self.is_distributed(job) => "distributed",
             () if self.dead_letter_cause(job, at).is_some_and(is_dead) => "dead-lettered",
             () if self.moves(job, at).iter().any(|(call, queue)| arrived(queue, call.sent)) => "moved",
+            () if self.has_entered_topic_again(job, at) => "moved",
             () if self.is_purged(&job.queue, job.family, job.created, at) => "purged",
             () if at != u64::MAX && at + SKEW >= job.expires && !self.needs_dead_letter(job) => "expired",
             () if self.is_replaced(job, at) => "replaced",
+            () if self.is_discarded_at_commit(job, at) => "discarded at its commit",
             () if self.is_withdrawn(job, at) => "withdrawn",
             () if at != u64::MAX && self.is_dropped(job, at) => "dropped",
             () if job.has_twin && self.meets_twin(job) => "merged by key",
@@ -172,7 +174,12 @@ impl<'a> Model<'a> {
             self.members(family).any(|job| job.queue == queue && is_other(job) && job.gone() >= from)
         };
         let limits_apply = !queue.ends_with(".dead") || self.has_own_limit(queue, from, to);
+        // A dead letter does not die again, so `overflow dead` drops it.
+        let is_letter = source.is_some_and(|source| source.dead_from.is_some());
         is_in(queue)
+            || (is_letter
+                && self.has_own_limit(queue, from, to)
+                && self.may_overflow(queue, from, to, &["dead"]))
             || (limits_apply && self.may_overflow(queue, from, to, &["drop-oldest", "drop-newest"]))
             || (limits_apply
                 && self.may_overflow(queue, from, to, &["dead"])
@@ -207,7 +214,10 @@ impl<'a> Model<'a> {
         let exhausted =
             limit.and_then(|limit: usize| job.deliveries.get(limit - 1)).map(|delivery| delivery.at);
         let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
-        let expired = policy("dead-expired").may_be(&["yes"]).then(|| job.expires.saturating_sub(SKEW));
+        // A job with deliveries left that was delivered in vain gets a dead letter at its expiry.
+        let is_cut_short = limit.is_some() && !job.deliveries.is_empty();
+        let expired = (is_cut_short || policy("dead-expired").may_be(&["yes"]))
+            .then(|| job.expires.saturating_sub(SKEW));
         // Its next attempt would fall after its TTL.
         let pause = self.longest_pause(job, by);
         let too_late = job.deliveries.iter().find(|delivery| {
@@ -384,10 +394,41 @@ impl<'a> Model<'a> {
                 && other.option("DEDUP") == key
                 && other.queue == job.queue
                 && index != job.family;
+            // A prepared job replaces another at its commit.
+            let (sent, finished) = match other.has("PREPARED") {
+                true => {
+                    let commits = || self.members(index).flat_map(|job| job.effective(&["ENQUEUE"]));
+                    let Some(first) = commits().map(|call| call.sent).min() else { return false };
+                    (first, commits().map(|call| call.finished).max().unwrap_or(first))
+                }
+                false => (other.sent, other.finished),
+            };
             let is_in_time = other.source == Source::Schedule
-                || self.timeline.settled(other.finished.min(self.history.end)) >= job.born();
-            replaces && other.sent <= at && is_in_time && other.calls.iter().any(|call| call.may_have_run())
+                || self.timeline.settled(finished.min(self.history.end)) >= job.born();
+            replaces && sent <= at && is_in_time && other.calls.iter().any(|call| call.may_have_run())
         })
+    }
+
+    /// A prepared job takes its key at the commit, unless another job, or that job's window, has it then.
+    fn is_discarded_at_commit(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let family = self.family(job);
+        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.is_root() && !job.was_queued();
+        let had_key = |index: usize, commit: &Call| {
+            let other = &self.families[index];
+            let roots = || self.members(index).filter(|job| job.is_root());
+            let from = match other.has("PREPARED") {
+                true => roots().flat_map(|job| job.effective(&["ENQUEUE"])).map(|call| call.sent).min(),
+                false => Some(other.sent).filter(|_| !other.jobs.is_empty() || other.id.is_some()),
+            };
+            let window = other.finished.saturating_add(other.option("WINDOW").map_or(0, duration));
+            let until = roots().map(|job| job.gone()).fold(window, u64::max).min(self.history.end);
+            (other.queue, other.option("DEDUP")) == (family.queue, family.option("DEDUP"))
+                && index != job.family
+                && from.is_some_and(|from| from <= self.settled(commit))
+                && commit.sent <= self.timeline.settled(until)
+        };
+        let mut commits = job.effective(&["ENQUEUE"]).filter(|call| call.sent <= at);
+        is_keyed && commits.any(|commit| (0..self.families.len()).any(|index| had_key(index, commit)))
     }
 
     /// A descendant is taken back: its source was finished after all, or outlived the hand-off. A status check ends with its
@@ -395,7 +436,13 @@ impl<'a> Model<'a> {
     fn is_withdrawn(&self, job: &Tracked<'a>, at: u64) -> bool {
         job.origins.iter().filter(|entry| entry.origin != Origin::Replay).any(|entry| {
             let Some(source) = entry.source.map(|source| &self.jobs[source]) else { return false };
-            let is_finished = source.effective(&["ACKJOB", "FASTACK", "CANCEL"]).any(|call| call.sent <= at);
+            let is_finished = source.effective(&["ACKJOB", "FASTACK", "CANCEL"]).any(|call| call.sent <= at)
+                || self.effective("CANCEL").any(|call| {
+                    let names_key = call.word(1) == "KEY" && call.word(2) == source.queue;
+                    let is_in_time =
+                        call.sent <= at && call.sent <= source.gone() && self.settled(call) >= source.born();
+                    names_key && is_in_time && self.family(source).option("DEDUP") == Some(call.word(3))
+                });
             match entry.origin {
                 Origin::StatusCheck => {
                     source.gone() <= self.timeline.settled(at.min(self.history.end))

@@ -99,6 +99,9 @@ impl<'a> Model<'a> {
                     if job.dead_from.as_deref() == Some(queue) { Origin::Redrive } else { Origin::Move };
                 push(origin, queue, (call.sent.max(job.born()), gone), source);
             }
+            if self.has_entered_topic_again(job, gone) {
+                push(Origin::Move, &job.queue, (job.born(), gone), source);
+            }
             for call in self.replays(index, &job.queue, job.created) {
                 push(
                     Origin::Replay,
@@ -121,7 +124,15 @@ impl<'a> Model<'a> {
         self.add_fan_out(index, &mut entries, 0);
         // A job can be distributed, dropped or dead-lettered before any node has shown it.
         let count = entries.len();
-        for Entry { queue, from, to, .. } in entries.clone() {
+        self.add_unseen(index, &mut entries, 0);
+        // So can a job that a replay has made of such a job.
+        self.add_unseen(index, &mut entries, count);
+        self.add_fan_out(index, &mut entries, count);
+        entries
+    }
+
+    fn add_unseen(&self, index: usize, entries: &mut Vec<Entry>, first: usize) {
+        for Entry { queue, from, to, .. } in entries.clone().into_iter().skip(first) {
             let may_be_unseen = self.policies.routes(&queue, &[], from, to).may_be_topic
                 || self.may_overflow(&queue, from, to, &["drop-oldest", "drop-newest", "dead"]);
             for call in self.replays(index, &queue, from).into_iter().filter(|_| may_be_unseen) {
@@ -135,7 +146,7 @@ impl<'a> Model<'a> {
                     source: None,
                 });
             }
-            if self.may_overflow(&queue, from, to, &["dead"]) {
+            if first == 0 && self.may_overflow(&queue, from, to, &["dead"]) {
                 for queue in self.dead_queues(&queue, from, to) {
                     entries.push(Entry {
                         origin: Origin::DeadLetter,
@@ -148,8 +159,6 @@ impl<'a> Model<'a> {
                 }
             }
         }
-        self.add_fan_out(index, &mut entries, count);
-        entries
     }
 
     fn add_fan_out(&self, family: usize, entries: &mut Vec<Entry>, first: usize) {
@@ -171,6 +180,19 @@ impl<'a> Model<'a> {
             names.iter().map(|name| name.map_or(format!("{queue}.dead"), str::to_owned)).collect();
         queues.dedup();
         queues
+    }
+
+    /// A job that its node accepted without knowing of a binding is handed off to its own queue, where its successor fans out.
+    pub(super) fn has_entered_topic_again(&self, job: &Tracked<'a>, by: u64) -> bool {
+        let routes = self.policies.routes(&job.queue, &job.attributes, self.family(job).sent, job.born());
+        let is_successor = |next: &Tracked<'_>| {
+            let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
+            // With one replica the successor fans out before any node has shown it.
+            let is_bound =
+                job.replicate == 1 && routes.may.contains(next.queue.as_str()) && next.born() == job.gone();
+            is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
+        };
+        routes.may_be_topic && routes.may_stay && self.members(job.family).any(is_successor)
     }
 
     /// The commands that may have moved the job by then, and where to. MOVE takes only the jobs that existed at its start.
@@ -294,9 +316,19 @@ impl<'a> Model<'a> {
         let keeps_retry =
             job.origins.iter().all(|entry| matches!(entry.origin, Origin::Producer | Origin::Redrive));
         let is_replayed = self.members(job.family).any(|other| other.may_be_from(Origin::Replay));
+        // A retry time that was the queue's follows the policy when the job is redriven.
+        let was_policy = |retry: &u64| {
+            job.may_be_from(Origin::Redrive)
+                && self
+                    .policies
+                    .values(&job.queue, "retry", family.sent, job.born())
+                    .set()
+                    .any(|set| duration(set) == *retry)
+        };
         if let Some(retry) = family
             .option("RETRY")
             .map(duration)
+            .filter(|retry| !was_policy(retry))
             .filter(|_| keeps_retry && !is_check && !is_replayed && job.was_queued())
             && retry != job.retry
         {

@@ -144,7 +144,18 @@ impl<'a> Model<'a> {
             {
                 return false;
             }
-            false => ("replicas-lowered", promise.confirmed.min(staying).saturating_sub(lost)),
+            // A status check that is created during a fault gets the replicas that can be made, as a dead letter does.
+            false
+                if self.members(index).filter(|job| self.survives(job, at)).all(|job| {
+                    job.attribute("prepared-job").is_some() && !self.timeline.is_quiet(job.born(), job.born())
+                }) =>
+            {
+                return false;
+            }
+            false => {
+                let takers = staying.saturating_sub(self.timeline.failed_during_drains(since, at));
+                ("replicas-lowered", promise.confirmed.min(takers).saturating_sub(lost))
+            }
         };
         let is_short = holders.count_ones() < needed;
         if is_short {
