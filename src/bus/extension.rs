@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 use super::Message;
 use crate::types::extras::{ENDED, ENDED_IN, PART_OF, PROGRESS, Tag};
-use crate::types::{EndReason, Extras, HybridClock, JobId, Millis};
+use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId};
 
 /// What one node tells another about a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +52,12 @@ pub(crate) enum Extension<'a> {
     PermitsExhausted(Cow<'a, [u8]>),
     /// The sender has stored the tombstones of policies up to this time, which have this digest. The job's ID is zero.
     DeletionsStored { until: HybridClock, digest: u64 },
+    /// The sender has placed the job on fewer nodes than it needs, and keeps no replica. The receiver is to repair it.
+    LacksReplicas,
+    /// Jobs of the sender name this node, which it knows as no member. The job's ID is zero.
+    AskForgotten(NodeId),
+    /// The answer, if the sender was told to forget that node.
+    Forgotten(NodeId),
     /// The sender is alive. Precedes claims and releases in their message. The job's ID is zero.
     Keepalive(Keepalive),
     /// The job waits at the sender, which sees to it until it sends a release.
@@ -84,6 +90,8 @@ impl Keepalive {
 }
 
 const DIGEST: Tag = Tag(1000);
+/// The field of a message that names a node.
+const NODE: Tag = Tag(1100);
 
 /// No span in a message is longer, so that adding one to a time cannot overflow: about 35,000 years.
 const LONGEST_SPAN: u64 = 1 << 50;
@@ -118,6 +126,11 @@ impl<'a> Extension<'a> {
             Extension::Progress { earlier_attempts, text } => {
                 made = Extras::NONE.with(PROGRESS, text);
                 (30, *earlier_attempts, &made)
+            }
+            Extension::LacksReplicas => (35, 0, &Extras::NONE),
+            Extension::AskForgotten(node) | Extension::Forgotten(node) => {
+                made = Extras::NONE.with(NODE, node.bytes());
+                (if matches!(self, Extension::Forgotten(_)) { 37 } else { 36 }, 0, &made)
             }
             Extension::Ended(why) => {
                 made = Extras::NONE.with(ENDED, why.word().as_bytes());
@@ -187,6 +200,9 @@ impl<'a> Extension<'a> {
                 extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect(),
             ),
             30 => Extension::Progress { earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
+            35 => Extension::LacksReplicas,
+            36 => Extension::AskForgotten(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?)),
+            37 => Extension::Forgotten(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?)),
             40 => Extension::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? },
             _ => return None,
         })
@@ -211,6 +227,9 @@ mod tests {
             Extension::Withdrawn(vec![JobId::from_bytes([2; 24]), JobId::from_bytes([3; 24])]),
             Extension::InTransit,
             Extension::Progress { earlier_attempts: 2, text: b"half".to_vec() },
+            Extension::LacksReplicas,
+            Extension::AskForgotten(NodeId::from_bytes([7; 20])),
+            Extension::Forgotten(NodeId::from_bytes([8; 20])),
             Extension::Ended(EndReason::Unanswered),
             Extension::Outcome { left: Millis(5), extras: extras.clone() },
             Extension::OutcomeStored { is_new: true },

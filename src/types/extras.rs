@@ -231,6 +231,8 @@ pub(crate) const BACKOFF: Tag = Tag(39);
 pub(crate) const PROGRESS: Tag = Tag(55);
 /// Most bytes of that.
 pub(crate) const MAX_PROGRESS: usize = 1024;
+/// How often a worker got the job: eight bytes. Counted from the first failure under a delivery limit.
+pub(crate) const DELIVERIES: Tag = Tag(47);
 /// The longest name of a queue that a trace notes.
 pub const MAX_ENDED_IN: usize = 4096;
 /// In an outcome: the time of a purge that does not remove it, eight bytes. No field of SHOW.
@@ -372,6 +374,7 @@ impl<'a> Extras<'a> {
             PREPARED,
             TOKEN,
             TIMEOUTS,
+            DELIVERIES,
             FIRST_DELAY,
             TARGET_TTLS,
             STAYS,

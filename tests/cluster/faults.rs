@@ -130,6 +130,22 @@ fn strangers_among_the_holders_take_no_rows_for_ever() {
     assert_eq!(net.members(1).len(), 63);
 }
 
+#[test]
+fn an_acknowledgement_stops_waiting_for_a_stranger_that_a_member_has_forgotten() {
+    let mut net = Net::cluster(2);
+    net.kill(1);
+    net.forget(0, id(2));
+    let newcomer = net.add_node(3, disque::engine::EngineSettings::default());
+    net.meet(newcomer, 0);
+    net.run(Millis(2000));
+    let job = copy_of_job(0, net.now + Millis(3_600_000), vec![id(2)]);
+    let (ack, header, from) = (format!("ACKJOB {}", job.id), net.nodes[0].engine.header(), net.nodes[0].ip);
+    net.inject(newcomer, from, &header, Message::ReplJob { job, no_reply: true });
+    assert_eq!(net.say(newcomer, &ack), ":1");
+    net.run(Millis(70_000));
+    assert_eq!(net.nodes[newcomer].engine.job_count(), 0);
+}
+
 /// A copy of a job that an unknown number of nodes may hold.
 fn copy_of_job(number: usize, expires_at: UnixMillis, nodes: Vec<NodeId>) -> JobImage<'static> {
     let mut random = [7; 18];

@@ -2,6 +2,8 @@
 //! ability to notice a falsified history.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use disque::command::{COMMANDS, Group};
 use disque::engine::PolicyField;
@@ -12,61 +14,66 @@ use crate::simulator::strict::report::{explain, transcript};
 use crate::simulator::strict::scenario::Action;
 use crate::simulator::strict::{Scenario, Selection, generate, model, run, shrink};
 
-/// Seeds with faults, and seeds with routine operations only.
-const SEEDS: [u64; 56] = [
-    2, 3, 4, 5, 6, 10, 12, 13, 17, 18, 20, 26, 27, 30, 33, 39, 43, 44, 45, 46, 48, 49, 51, 56, 57, 58, 61,
-    62, 64, 65, 67, 69, 73, 74, 76, 77, 79, 80, 84, 85, 86, 88, 90, 91, 92, 94, 96, 97, 99, 102, 104, 106,
-    107, 108, 111, 112,
-];
-const ROUTINE_SEEDS: [u64; 38] = [
-    2, 3, 4, 5, 8, 10, 11, 12, 18, 20, 22, 26, 30, 31, 33, 38, 39, 43, 44, 45, 46, 48, 49, 50, 51, 53, 61,
-    62, 64, 65, 66, 67, 73, 74, 76, 77, 79, 80,
+/// How many seeds run with faults, and with routine operations only.
+const SEEDS: u32 = 100;
+const ROUTINE_SEEDS: u32 = 50;
+
+/// Scripts on which engine and model disagree, and the violation.
+const OPEN_SCRIPTS: [(&str, &str); 2] = [
+    ("open/delivery-through-a-restart.txt", "too-many-deliveries"),
+    ("open/queue-order-behind-a-vote.txt", "queue-order-ignored"),
 ];
 
-/// Seeds on which engine and model disagree: the seed, whether it is routine, and the violation.
-const OPEN_SEEDS: [(u64, bool, &str); 5] = [
-    // A node that has just joined fans a job out late, through a successor that the model does not expect.
-    (11, false, "job-without-origin"),
-    (63, false, "job-without-origin"),
-    (63, true, "job-without-origin"),
-    (100, false, "expired-without-dead-letter"),
-    // The engine gives a prepared job its key at the commit, the model at the prepare.
-    (58, true, "key-has-two-jobs"),
-];
-
-fn assert_no_violation(seeds: &[u64], selection: &Selection, flags: &str) {
-    for seed in &seeds[..tries(seeds.len() as u32) as usize] {
-        let outcome = run(&generate(*seed, selection), None);
-        if let Some(violation) = outcome.violations.first() {
-            panic!("{}\nrun: disque-sim {flags} --shrink {seed}", explain(&outcome.history, violation));
-        }
-        assert!(!outcome.ends.is_empty(), "seed {seed} has no jobs");
+fn assert_no_violation(scenario: &Scenario, command: &str) -> usize {
+    let outcome = run(scenario, None);
+    if let Some(violation) = outcome.violations.first() {
+        panic!("{}\nrun: disque-sim --strict {command}", explain(&outcome.history, violation));
     }
+    outcome.ends.values().sum::<u64>() as usize
+}
+
+fn assert_seeds_pass(seeds: u32, selection: &Selection, flags: &str) {
+    let seeds = 0..u64::from(tries(seeds));
+    let check = |seed| assert_no_violation(&generate(seed, selection), &format!("{flags}--shrink {seed}"));
+    let jobs: usize = seeds.clone().map(check).sum();
+    assert!(jobs > 10 * seeds.count(), "only {jobs} jobs");
+}
+
+fn scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/scripts")
+}
+
+fn read_script(path: &Path) -> Scenario {
+    Scenario::parse(&fs::read_to_string(path).expect("it is readable")).expect("the script parses")
 }
 
 #[test]
 fn guarantees_hold_under_bounded_faults() {
-    assert_no_violation(&SEEDS, &Selection::default(), "--strict");
+    assert_seeds_pass(SEEDS, &Selection::default(), "");
 }
 
 #[test]
 fn guarantees_hold_under_routine_operations() {
-    assert_no_violation(
-        &ROUTINE_SEEDS,
-        &Selection { routine: true, ..Selection::default() },
-        "--strict --routine",
-    );
+    assert_seeds_pass(ROUTINE_SEEDS, &Selection { routine: true, ..Selection::default() }, "--routine ");
 }
 
-/// A seed that passes belongs in the lists above.
+/// Each script is the minimal case of a defect that was fixed.
 #[test]
-fn the_open_seeds_still_show_their_violations() {
-    for (seed, routine, kind) in OPEN_SEEDS {
-        let outcome = run(&generate(seed, &Selection { routine, ..Selection::default() }), None);
-        assert!(
-            outcome.violations.iter().any(|violation| violation.kind == kind),
-            "seed {seed} has no {kind}"
-        );
+fn the_regression_scripts_show_no_violation() {
+    let paths =
+        fs::read_dir(scripts()).expect("it exists").map(|entry| entry.expect("it is readable").path());
+    for path in paths.filter(|path| path.is_file()) {
+        let jobs = assert_no_violation(&read_script(&path), &format!("--script {}", path.display()));
+        assert!(jobs > 0, "{} adds no job", path.display());
+    }
+}
+
+/// A script that passes belongs to the regression scripts.
+#[test]
+fn the_open_scripts_still_show_their_violations() {
+    for (name, kind) in OPEN_SCRIPTS {
+        let violations = run(&read_script(&scripts().join(name)), None).violations;
+        assert!(violations.iter().any(|violation| violation.kind == kind), "{name} has no {kind}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::num::NonZeroU16;
 use super::origin::Origin;
 use super::targets;
 use crate::engine::api::policy::Policy;
-use crate::engine::api::policy::values::GroupOrder;
+use crate::engine::api::policy::values::{GroupOrder, Rate};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::{AddJob, Replication};
 use crate::engine::replication::placement::DISKS;
@@ -267,7 +267,9 @@ fn check_queue(
 ) -> Result<(), Refusal> {
     let mut used = name.map_or(Usage::default(), |name| replicator.reserved_in(name));
     if let Some(queue) = name.and_then(|name| store.queues.queue(name)) {
-        let taken = if queue.is_empty() && !policy.pause.output { u64::from(queue.line.len()) } else { 0 };
+        let may_be_held =
+            policy.pause.output || policy.in_flight > 0 || policy.rate != Rate::NONE || is_grouped(job);
+        let taken = if queue.is_empty() && !may_be_held { u64::from(queue.line.len()) } else { 0 };
         used = Usage {
             jobs: used.jobs.saturating_sub(taken) + queue.len() as u64,
             bytes: used.bytes + queue.bytes(),

@@ -9,6 +9,7 @@ use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::AddJob;
 use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived;
 use crate::engine::store::policy::map::QueuePolicy;
 use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
@@ -30,6 +31,8 @@ pub(super) fn add_targets(
     if !policy.is_topic() {
         return Ok(());
     }
+    // A status check that is redriven is still one.
+    let origin = if origin == Origin::Move && is_derived(&job.extras) { Origin::StatusCheck } else { origin };
     let bindings: Vec<&Binding> = store
         .queues
         .policies

@@ -15,6 +15,12 @@ impl Cluster {
         self.those_with(Features::SKIPS).intersection(self.linked())
     }
 
+    /// The other members that have no link, or are suspected.
+    pub(crate) fn unresponsive(&self) -> NodeSet {
+        let unlinked = self.members().without(self.linked());
+        self.out_of_reach().fold(unlinked, |nodes, node| nodes.union(NodeSet::only(node)))
+    }
+
     /// The nodes that hold jobs with keys.
     pub(crate) fn holders_of_keys(&self) -> NodeSet {
         self.those_with(KEYS)

@@ -55,6 +55,18 @@ impl Cluster {
         Ok(())
     }
 
+    /// A member was told to forget this node. Only an operator removes a member, but jobs need not wait for a stranger.
+    pub(in crate::engine) fn forget_stranger(&mut self, id: NodeId, turn: &mut Turn<'_>) {
+        if self.table.find(&id).is_some_and(|node| self.is_stranger(node)) {
+            _ = self.forget(id, turn);
+        }
+    }
+
+    /// Whether this node was told to forget that one.
+    pub(in crate::engine) fn has_forgotten(&self, id: &NodeId, now: UnixMillis) -> bool {
+        self.forgotten.contains(id, now)
+    }
+
     /// CLUSTER RESET: removes all others; what was forgotten is forgotten no more, and seeds are not met again before
     /// the next start. No job may refer to another node any more. `me` is the new identity, if there is to be one.
     pub(in crate::engine) fn reset(&mut self, me: Option<NodeId>, turn: &mut Turn<'_>) {

@@ -69,6 +69,7 @@ impl Delivery {
             if home == me {
                 return self.permits_asked(store, me, name, ask, out);
             }
+            repeat_pace(store, name, home, out);
             let Ask { round, received, used, wanted } = ask;
             self.say_about(store, home, name, Matching::AskPermits { round, received, used, wanted }, out);
         }
@@ -218,6 +219,17 @@ fn record_pace(store: &mut Store, id: JobId, until: UnixMillis, out: &mut Effect
         &Extension::Outcome { left: until.since(store.rt.now), extras },
         out,
     );
+}
+
+/// Tells the coordinator what this node knows of the pace, which it lacks after a join or a restart without an AOF.
+fn repeat_pace(store: &mut Store, name: QueueId, home: NodeId, out: &mut Effects) {
+    if let Some(id) = pace_record_id(store, name)
+        && let Some(pace) = store.outcomes.get(&id)
+        && let Some(home) = store.nodes.find_member(&home)
+    {
+        let pace = Extension::Outcome { left: pace.until.since(store.rt.now), extras: pace.extras.clone() };
+        store.send_extension(NodeSet::only(home), id, &pace, out);
+    }
 }
 
 fn permits_came(store: &mut Store, name: QueueId, given: Given) {

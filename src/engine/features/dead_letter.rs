@@ -14,11 +14,17 @@ use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::DEAD_SUFFIX;
-use crate::engine::store::job::Job;
+use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::create::Draft;
+use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
 use crate::types::extras::{self, DEAD_LETTER, DIED_IN, FIRST_RETRY, Pairs};
-use crate::types::{Derivation, EndReason};
+use crate::types::{Derivation, EndReason, Millis, NodeIndex, NodeSet};
+
+/// How long after an expiry a holder waits for the responsible one to queue the dead letter.
+const TAKEOVER: Millis = Millis(2000);
+/// For so long after an expiry the other holders remember whether the job, or its dead letter, has been done.
+const RECENT_EXPIRY: Millis = Millis(30_000);
 
 /// Why a job becomes a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,35 +72,41 @@ pub(super) fn dead_letter(
 
 /// A job expires that nobody has done. It gets a dead letter if its queue wants that, or if it has failed and had
 /// deliveries left. The caller ends the job.
+///
+/// All holders lose the job at this moment, and the responsible one may be down or have no replica. So the others make their
+/// own replicas of the letter, and queue it unless they hear that somebody has.
 pub(super) fn dead_letter_expired(
     store: &mut Store,
     replicator: &mut Replicator,
     index: JobIndex,
+    is_responsible: bool,
     out: &mut Effects,
 ) -> bool {
     let job = &store.jobs[index];
-    let is_cut_short = retry::retry_rules(store, index).max_deliveries > 0
-        && (store.failures(index) > 0 || job.is_in_flight());
-    let is_replaced = |why| store.jobs.find(&successor_of(&job.id, why)).is_some();
-    let is_wanted = (store.policy(job.queue).dead_expired || is_cut_short)
+    let is_expected = store.policy(job.queue).dead_expired;
+    let (is_limited, has_failed) =
+        (retry::retry_rules(store, index).max_deliveries > 0, store.failures(index) > 0);
+    let is_wanted = (is_expected || is_limited && (has_failed || job.is_in_flight()))
         && can_die(store, job)
-        && !is_replaced(Derivation::DeadLetter)
-        && !is_replaced(Derivation::Move)
-        && !store.is_purged(job);
-    if is_wanted {
+        && !store.is_purged(job)
+        && !handoff::is_replaced(store, &job.id);
+    if !is_wanted || !is_responsible && job.is_at_most_once() {
+        return false;
+    }
+    // No other holder knows of a first delivery from this node.
+    if is_responsible || !is_expected && !has_failed {
         let letter = admit_letter(store, replicator, index, Death::Expired);
         replicator.create(store, letter, Then::Nothing, out);
+    } else if store.rt.now.since(job.expires_at) < RECENT_EXPIRY {
+        let confirmed = job.replicas.confirmed();
+        let letter = admit_letter(store, replicator, index, Death::Expired);
+        let letter = store.make(letter);
+        let holders = confirmed.intersection(store.jobs[letter].holders());
+        store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
+        store.jobs[letter].flags.insert(JobFlags::ANNOUNCED);
+        store.set_due(letter, Due::Dequeued(Some(TAKEOVER)));
     }
-    is_wanted
-}
-
-/// Whether no other holder can know that this expiring job may need a dead letter: its first worker has it from this node.
-pub(super) fn is_wanted_only_here(store: &Store, index: JobIndex) -> bool {
-    let job = &store.jobs[index];
-    job.is_in_flight()
-        && !job.is_at_most_once()
-        && store.failures(index) == 0
-        && !store.policy(job.queue).dead_expired
+    true
 }
 
 fn can_die(store: &Store, job: &Job) -> bool {
@@ -115,7 +127,7 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
         Death::Expired => job.is_in_flight(),
         Death::NoRoom => false,
     };
-    let deliveries = store.failures(index).saturating_add(is_failing.into()).to_string();
+    let deliveries = store.failures_with(index, is_failing).to_string();
     let added = job.ctime.millis().0.to_string();
     let mut metadata = Vec::new();
     for (name, value) in [

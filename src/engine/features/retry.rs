@@ -112,7 +112,7 @@ fn try_again_later(
     wish: Option<Millis>,
     out: &mut Effects,
 ) -> bool {
-    let (failures, rules) = (store.failures(index).saturating_add(1), retry_rules(store, index));
+    let (failures, rules) = (store.failures_with(index, true).max(1), retry_rules(store, index));
     if rules.max_deliveries > 0
         && failures >= rules.max_deliveries
         && dead_letter::dead_letter(store, replicator, index, Death::MaxDeliveries, out)
@@ -127,6 +127,9 @@ fn try_again_later(
         && dead_letter::dead_letter(store, replicator, index, Death::OutOfTime, out)
     {
         return true;
+    }
+    if rules.max_deliveries > 0 && !store.jobs[index].is_at_most_once() {
+        store.begin_counting_deliveries(index, failures, out);
     }
     if cause == Cause::Timer {
         store.record_timeout(index, out);

@@ -107,19 +107,18 @@ pub(crate) fn expire(store: &mut Store, replicator: &mut Replicator, index: JobI
     if store.jobs[index].phase == Phase::Ended {
         // By the clocks of others, who have not been told yet, it may live on, and they may want copies here.
         store.recently_removed.insert(store.jobs[index].id, store.rt.now);
+        if store.jobs[index].flags.contains(JobFlags::DONE) {
+            handoff::refuse_late_letter(store, &{ store.jobs[index].id });
+        }
         return store.drop_record(index);
     }
-    if store.is_counted_here(index) {
-        let why = if dead_letter::dead_letter_expired(store, replicator, index, out) {
-            EndReason::Dead
-        } else {
-            EndReason::Expired
-        };
+    let is_responsible = store.is_counted_here(index);
+    let is_dead = dead_letter::dead_letter_expired(store, replicator, index, is_responsible, out);
+    let why = if is_dead { EndReason::Dead } else { EndReason::Expired };
+    if is_responsible {
         store.end(index, why);
     } else {
-        let is_dead = dead_letter::is_wanted_only_here(store, index)
-            && dead_letter::dead_letter_expired(store, replicator, index, out);
-        store.record_outcome(index, if is_dead { EndReason::Dead } else { EndReason::Expired });
+        store.record_outcome(index, why);
         store.drop_record(index);
     }
 }

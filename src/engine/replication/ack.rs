@@ -6,8 +6,8 @@
 
 use rand::Rng as _;
 
-use super::{Replicator, copy, handoff, outcome};
-use crate::bus::{Message, Notice, holders_digest};
+use super::{Replicator, copy, handoff, outcome, repair};
+use crate::bus::{Extension, Message, Notice, holders_digest};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::handles::JobIndex;
@@ -108,7 +108,18 @@ impl Replicator {
         for text in ids.iter() {
             let Ok(id) = JobId::parse(text) else { continue };
             self.withdraw_letter(store, &id, out);
-            match store.jobs.find(&id) {
+            let found = store.jobs.find(&id);
+            let phase = found.map(|index| store.jobs[index].phase);
+            if phase.is_none_or(|phase| phase == Phase::Ended || phase.is_held()) {
+                // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
+                store.send_extension(
+                    store.nodes.members(),
+                    id,
+                    &Extension::Ended(EndReason::Acknowledged),
+                    out,
+                );
+            }
+            match found {
                 Some(index) => {
                     count += 1;
                     if store.keep_of(index).is_some() {
@@ -405,6 +416,8 @@ pub(crate) fn got_ack(store: &mut Store, sender: NodeIndex, id: JobId, known: bo
     }
     if known && !job.is_dummy() {
         store.add_holders(index, NodeSet::only(sender));
+    } else if !job.is_dummy() && !job.replicas.acknowledged().contains(sender) {
+        repair::suspect_unknown_holders(store, index);
     }
     store.confirm_end(index, NodeSet::only(sender));
     if is_collected(store, index) {
@@ -416,7 +429,10 @@ pub(crate) fn got_ack(store: &mut Store, sender: NodeIndex, id: JobId, known: bo
 pub(crate) fn holders(store: &mut Store, sender: NodeIndex, id: JobId, nodes: &[NodeId], out: &mut Effects) {
     match store.jobs.find(&id) {
         Some(index) if nodes.is_empty() => copy::is_no_holder(store, sender, index, out),
-        Some(index) => copy::learn_holders(store, index, nodes, out),
+        Some(index) => {
+            copy::learn_holders(store, index, nodes, out);
+            repair::repair_later_if_responsible(store, index);
+        }
         None if nodes.is_empty() => {}
         None => disown(store, sender, id, out),
     }
@@ -430,6 +446,8 @@ pub(super) fn disown(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut 
     } else if store.nodes.extended().contains(sender) {
         let message = Message::Holders { job: id, nodes: Vec::new().into() };
         store.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
+    } else {
+        store.references.note_unanswered(sender);
     }
 }
 
@@ -438,6 +456,7 @@ pub(crate) fn tell_of_ack(store: &mut Store, node: NodeIndex, index: JobIndex, o
     if !store.jobs[index].is_dummy() {
         store.add_holders(index, NodeSet::only(node));
     }
+    handoff::doubt_successor(store, index, node);
     let is_repeated = store.jobs[index].flags.tries() > 0;
     let again = if is_repeated { store.doubt_end(index, NodeSet::only(node)) } else { NodeSet::EMPTY };
     ask_for_ack(store, index, again.union(NodeSet::only(node)), out);

@@ -19,6 +19,7 @@ use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::{Due, SHORT_WARNING_TIME, is_in_transit, pause_left};
 use crate::engine::store::phase::Phase;
+use crate::types::extras::PREPARED;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
 
 /// WILLQUEUE: another holder is about to queue the job.
@@ -27,6 +28,8 @@ pub(crate) fn will_queue(store: &mut Store, sender: NodeIndex, id: JobId, out: &
     note_holder(store, index, sender);
     let (now, job) = (store.rt.now, &store.jobs[index]);
     match job.state() {
+        // The sender would take WORKING for the commit.
+        JobState::WaitReplication if store.jobs.extras(job).get(PREPARED).is_some() => {}
         // Nobody may deliver a job before it has its replicas.
         JobState::WaitReplication => store.tell(sender, id, Notice::Working, out),
         JobState::Acked => ack::tell_of_ack(store, sender, index, out),
@@ -124,6 +127,16 @@ pub(crate) fn held_back_message(
     totals: Totals,
     out: &mut Effects,
 ) {
+    if let Some(index) = store.jobs.find(&id)
+        && let job = &store.jobs[index]
+        && job.phase == Phase::BackingOff
+        && totals.nacks <= job.nacks
+        && totals.additional_deliveries <= job.additional_deliveries
+        && pause_left(job, store.rt.now).is_some_and(|left| left >= pause)
+    {
+        // Holders round a backoff down when they repeat it to each other.
+        return note_holder(store, index, sender);
+    }
     if let Some(index) = leave_to(store, sender, id, Due::HeldElsewhere(pause), out) {
         store.mark_changed(index, Change::Standing);
         count(store, index, Counts::NONE, Some(totals));

@@ -7,8 +7,8 @@
 use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
 use super::release::{self, Releases};
-use super::{Replicator, ack, batch_parts, create, offers};
-use crate::bus::Notice;
+use super::{Replicator, ack, batch_parts, create, offers, repair};
+use crate::bus::{Extension, Notice};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::Replication;
@@ -261,6 +261,13 @@ impl Replicator {
     pub(super) fn set_free(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let keeps = store.jobs[index].holders().contains(NodeIndex::MYSELF);
         if !keeps && set_free_elsewhere(store, &mut self.releases, index, store.jobs[index].delay, out) {
+            let job = &store.jobs[index];
+            if job.lacks_copies()
+                && let Some(holder) =
+                    job.replicas.confirmed().intersection(store.nodes.linked()).iter().next()
+            {
+                store.send_extension(NodeSet::only(holder), job.id, &Extension::LacksReplicas, out);
+            }
             store.drop_record(index);
         } else {
             // If nobody can be told to queue it, it is better here than nowhere.
@@ -463,6 +470,11 @@ pub(super) fn is_no_holder(store: &mut Store, node: NodeIndex, index: JobIndex, 
         return;
     }
     store.doubt(index, NodeSet::only(node));
+    // A leaving node has had the other holders confirm their replicas.
+    let is_loss = !store.nodes.without_leaving(NodeSet::only(node)).is_empty();
+    if is_loss {
+        repair::probe_holders(store, index, out);
+    }
     let job = &store.jobs[index];
     let live = job.replicas.confirmed().intersection(store.nodes.alive());
     let missing = u32::from(job.replicate).saturating_sub(live.len());
@@ -470,8 +482,7 @@ pub(super) fn is_no_holder(store: &mut Store, node: NodeIndex, index: JobIndex, 
     let is_wanted = job.phase != Phase::Replicating && !job.is_at_most_once();
     if missing > 0 && is_wanted && job.expires_at.since(store.rt.now) > WORTH_COPYING {
         // A node that is back without its jobs gets them again, so that holders which notice this together add no surplus replicas.
-        let is_back = store.nodes.reachable().contains(node)
-            && !store.nodes.without_leaving(NodeSet::only(node)).is_empty();
+        let is_back = is_loss && store.nodes.reachable().contains(node);
         copy_to_more(store, index, missing - u32::from(is_back), out);
         store.emit(Event::ReplicasRequested);
     }

@@ -330,8 +330,8 @@ fn copies_needed(store: &Store, index: JobIndex) -> u32 {
     if !job.holders().intersection(store.nodes.those_of_rc1()).is_empty() {
         return wanted;
     }
-    // A node that restarts takes jobs again in a moment, or it is suspected and counts no longer.
-    let expected_back = store.nodes.reachable().without(takers(store));
+    // A node that restarts, or that only a minority cannot reach, takes jobs again soon. One that has failed counts no longer.
+    let expected_back = store.nodes.without_leaving(store.nodes.alive().intersection(store.nodes.members()));
     wanted.min(possible_holders(store, index).union(expected_back).len()).max(1)
 }
 

@@ -24,12 +24,27 @@ use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
-use crate::types::{Derivation, EndReason, JobId, Millis, NodeSet};
+use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
 /// How long no node delivers a job that another one is about to take the place of. Then somebody looks again.
 pub(crate) const HAND_OVER: Millis = Millis(30_000);
 
 impl Replicator {
+    /// Another node tells why a job ends.
+    pub(crate) fn end_reason_message(
+        &mut self,
+        store: &mut Store,
+        job: &JobId,
+        why: EndReason,
+        out: &mut Effects,
+    ) {
+        if why == EndReason::Acknowledged {
+            self.withdraw_letter(store, job, out);
+        } else {
+            store.note_end_reason(job, why);
+        }
+    }
+
     /// A worker has done a job. If it was given up meanwhile, its dead letter is withdrawn, unless somebody has that already.
     pub(super) fn withdraw_letter(&mut self, store: &mut Store, job: &JobId, out: &mut Effects) {
         if !store.jobs.has_dead_letters() {
@@ -106,6 +121,23 @@ pub(super) fn send_successor_ahead(
     unserved
 }
 
+/// A holder has missed the end of a job, and so perhaps its successor too, although that lists it.
+pub(super) fn doubt_successor(store: &mut Store, index: JobIndex, node: NodeIndex) {
+    let job = &store.jobs[index];
+    if job.flags.contains(JobFlags::DONE) {
+        return;
+    }
+    let id = job.id;
+    for why in [Derivation::DeadLetter, Derivation::Move] {
+        let next = store.jobs.find(&successor_of(&id, why));
+        if let Some(next) =
+            next.filter(|next| matches!(store.jobs[*next].state(), JobState::Active | JobState::Queued))
+        {
+            store.doubt(next, NodeSet::only(node));
+        }
+    }
+}
+
 /// Another node says that the job is over. If this node has refused its successor, it keeps the job without delivering
 /// it, and returns true. The sender gets no confirmation, so it offers the successor again.
 #[cold]
@@ -145,10 +177,9 @@ pub(crate) fn follow_successor(store: &mut Store, index: JobIndex, out: &mut Eff
     false
 }
 
-/// A worker has done an at-most-once job that this node does not hold. The job's dead letter may be on its way here, and
-/// then no node holds that letter.
+/// A worker has done a job of which this node keeps no record. A dead letter of it that arrives later is refused.
 #[cold]
-pub(super) fn refuse_late_letter(store: &mut Store, job: &JobId) {
+pub(crate) fn refuse_late_letter(store: &mut Store, job: &JobId) {
     store.recently_removed.insert(successor_of(job, Derivation::DeadLetter), store.rt.now);
 }
 

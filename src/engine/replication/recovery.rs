@@ -51,7 +51,8 @@ impl Replicator {
 
     /// Asks one node, if there is something to ask and the node knows the question.
     fn ask_about_losses(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
-        let asks = self.recovery.ask_until.is_some_and(|until| store.rt.now < until);
+        let asks = store.references.take_unanswered(node)
+            || self.recovery.ask_until.is_some_and(|until| store.rt.now < until);
         if asks && store.nodes.those_with(Features::LOSSES).contains(node) {
             store.nodes.send(node, Outgoing::Other(Box::new(Message::LostJobs)), out);
         }

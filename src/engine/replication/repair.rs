@@ -13,7 +13,7 @@ use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::due::pause_left;
 use crate::engine::store::phase::Phase;
@@ -143,6 +143,7 @@ impl Replicator {
             self.begin_repair(store);
         }
         if store.references.take_due_check(store.rt.now) {
+            store.ask_about_strangers(out);
             self.begin_repair(store);
         }
         if self.repair.go_on_at.is_none_or(|at| at > store.rt.now) {
@@ -244,6 +245,14 @@ impl Replicator {
         copy::copy_to_more(store, index, missing, out);
     }
 
+    /// The node that placed a job has found too few takers, and has not kept the job.
+    pub(crate) fn lacks_replicas_message(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
+        if let Some(index) = store.jobs.find(&id).filter(|index| store.jobs[*index].phase != Phase::Ended) {
+            probe_holders(store, index, out);
+            self.retry_repair_later(store);
+        }
+    }
+
     /// Replicas have been asked for: a later pass checks that they exist.
     pub(crate) fn retry_repair_later(&mut self, store: &mut Store) {
         let at = *self.repair.retry_at.get_or_insert(store.rt.now + RETRY.delay(self.repair.retries));
@@ -254,6 +263,11 @@ impl Replicator {
 /// Does for one job what the events ask for.
 fn attend_to(store: &mut Store, index: JobIndex, events: Events, out: &mut Effects) {
     let (id, before) = (store.jobs[index].id, store.jobs[index].holders());
+    let has_lost_holder = !before.intersection(events.forgotten.union(events.failed)).is_empty();
+    // It may have given a replica to a node that the others could not reach.
+    if !before.intersection(events.forgotten).is_empty() {
+        suspect_unknown_holders(store, index);
+    }
     store.remove_holders(index, events.forgotten);
     let job = &store.jobs[index];
     let (back, lost) = (job.holders().intersection(events.back), job.holders().intersection(events.lost));
@@ -274,20 +288,19 @@ fn attend_to(store: &mut Store, index: JobIndex, events: Events, out: &mut Effec
         JobState::Active if !back.is_empty() => {
             copy::make_myself_known(store, index, back, out);
             tell_where_it_is(store, index, back, out);
-            repair(store, index, out);
+            repair(store, index, has_lost_holder, out);
         }
         JobState::Queued if !back.is_empty() => {
             copy::make_myself_known(store, index, back, out);
             // Each side of a broken link may have queued it meanwhile: let the comparison decide now.
             store.tell_that_queued_to(back, index, Counts::NONE, out);
-            repair(store, index, out);
+            repair(store, index, has_lost_holder, out);
         }
-        JobState::Active | JobState::Queued => repair(store, index, out),
+        JobState::Active | JobState::Queued => repair(store, index, has_lost_holder, out),
     }
 }
 
-/// Tells nodes that are back about a job that this one has given to a worker, or will be the first to queue: they may
-/// have queued it meanwhile, or know it no more.
+/// Tells nodes that are back about a job that is not queued here: they may have queued it meanwhile, or know it no more.
 fn tell_where_it_is(store: &mut Store, index: JobIndex, back: NodeSet, out: &mut Effects) {
     let job = &store.jobs[index];
     if job.is_leased(store.rt.now) {
@@ -296,20 +309,47 @@ fn tell_where_it_is(store: &mut Store, index: JobIndex, back: NodeSet, out: &mut
     if let Some(pause) = pause_left(job, store.rt.now) {
         return store.tell_that_held_to(back, index, pause, Counts::NONE, out);
     }
-    let is_first = !job.flags.contains(JobFlags::ANNOUNCED) && !job.requeue_at.is_never();
-    let extended = back.intersection(store.nodes.extended());
-    if is_first && !extended.is_empty() {
-        let (job, nodes) = (job.id, job.holders().iter().map(|node| store.nodes.id(node)));
-        let message = Message::Holders { job, nodes: nodes.collect::<Vec<NodeId>>().into() };
-        store.nodes.send_all(extended, &message, out);
-    } else {
-        // The node that had it in its queue may be among them, and be back without its jobs.
-        recovery::remind(store, index, back, out);
+    // Every holder tells them, since the one that would do it for all may have no replica.
+    name_holders(store, index, back, out);
+}
+
+/// Sends these nodes the holders of a job. One that has no replica says so.
+fn name_holders(store: &mut Store, index: JobIndex, to: NodeSet, out: &mut Effects) {
+    let (job, to) = (&store.jobs[index], to.intersection(store.nodes.extended()));
+    if !to.is_empty() {
+        let nodes: Vec<NodeId> = job.holders().iter().map(|node| store.nodes.id(node)).collect();
+        store.nodes.send_all(to, &Message::Holders { job: job.id, nodes: nodes.into() }, out);
+    }
+}
+
+/// Checks the replicas that this node believes in. A replica lists every node that was asked for one, also those that refused it
+/// or have lost it since.
+pub(super) fn probe_holders(store: &mut Store, index: JobIndex, out: &mut Effects) {
+    let job = &store.jobs[index];
+    if !job.is_at_most_once() && job.phase != Phase::Replicating {
+        name_holders(store, index, job.replicas.confirmed().intersection(store.nodes.alive()), out);
+    }
+}
+
+/// A holder has lost its state, and with it the knowledge of replicas that it made. Their holders make themselves known if they
+/// can, so only the nodes that are out of reach must be counted in, to hear of the job's end.
+pub(super) fn suspect_unknown_holders(store: &mut Store, index: JobIndex) {
+    if store.jobs[index].id.is_at_least_once() {
+        store.add_holders(index, store.nodes.unresponsive());
+    }
+}
+
+/// Another holder has named the holders of a job, which it does when it leaves a repair to this node.
+pub(super) fn repair_later_if_responsible(store: &mut Store, index: JobIndex) {
+    let job = &store.jobs[index];
+    let live = job.replicas.confirmed().intersection(store.nodes.alive());
+    if can_be_repaired(store, index) && store.is_first_of(live, job.id) {
+        store.emit(Event::ReplicasRequested);
     }
 }
 
 /// If a job has fewer live copies than were asked for, one of the holders makes more.
-fn repair(store: &mut Store, index: JobIndex, out: &mut Effects) {
+fn repair(store: &mut Store, index: JobIndex, has_lost_holder: bool, out: &mut Effects) {
     let job = &store.jobs[index];
     if job.is_at_most_once() || !job.is_shared() && job.replicate <= 1 {
         return;
@@ -318,7 +358,12 @@ fn repair(store: &mut Store, index: JobIndex, out: &mut Effects) {
     let missing = u32::from(job.replicate).saturating_sub(live.len());
     // Only the node that asked for a replica knows that it was not confirmed.
     let is_unconfirmed = !live.contains_all(job.holders().intersection(store.nodes.reachable()));
-    if missing > 0 && (is_unconfirmed || store.is_first_of(live, job.id)) {
+    let acts = missing > 0 && (is_unconfirmed || store.is_first_of(live, job.id));
+    // The responsible holder may have no replica, or may not have seen the event that allows the repair.
+    if has_lost_holder || !acts && can_be_repaired(store, index) {
+        probe_holders(store, index, out);
+    }
+    if acts {
         copy::copy_to_more(store, index, missing, out);
     }
 }

@@ -182,6 +182,13 @@ impl Engine {
             Some(Extension::Lease(left)) => {
                 arbitration::lease_message(&mut self.store, sender, job, left, out)
             }
+            Some(Extension::LacksReplicas) => {
+                self.replicator.lacks_replicas_message(&mut self.store, job, out)
+            }
+            Some(Extension::AskForgotten(node)) => self.store.ask_forgotten_message(sender, node, out),
+            Some(Extension::Forgotten(node)) => {
+                self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
+            }
             Some(Extension::InTransit) => arbitration::in_transit_message(&mut self.store, job),
             Some(Extension::Progress { earlier_attempts, text }) => {
                 self.store.progress_message(job, earlier_attempts, &text)
@@ -193,7 +200,9 @@ impl Engine {
                 self.replicator.claim_message(&mut self.store, sender, job, is_queued, out)
             }
             Some(Extension::Unclaim) => self.replicator.unclaim_message(&mut self.store, sender, job),
-            Some(Extension::Ended(why)) => self.store.note_end_reason(&job, why),
+            Some(Extension::Ended(why)) => {
+                self.replicator.end_reason_message(&mut self.store, &job, why, out)
+            }
             Some(Extension::Outcome { left, extras }) => {
                 outcome_transfer::outcome_offered(&mut self.store, sender, job, left, &extras, out)
             }

@@ -19,7 +19,11 @@ use crate::types::{NodeId, NodeIndex, UnixMillis};
 
 impl Engine {
     /// Lets the cluster half take in something, and acts on what came of it.
-    fn in_cluster<T>(&mut self, out: &mut Effects, act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T) -> T {
+    pub(super) fn in_cluster<T>(
+        &mut self,
+        out: &mut Effects,
+        act: impl FnOnce(&mut Cluster, &mut Turn<'_>) -> T,
+    ) -> T {
         let was_alone = self.store.nodes.is_alone();
         let Store { rt: Runtime { now, settings, rng: chance, .. }, nodes, .. } = &mut self.store;
         let result = act(nodes, &mut Turn { now: *now, settings, chance, out });

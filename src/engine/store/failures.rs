@@ -2,6 +2,9 @@
 //!
 //! Only a delivery to a worker counts: a NACK, or a lease that ran out. `additional_deliveries` is RC1's counter, which also
 //! grows when a job that no worker saw is queued again, as after a restart. So timeouts have a counter of their own.
+//!
+//! A slow worker can fail twice with one delivery: its lease runs out, and then it sends NACK, or renews the lease and lets it
+//! run out again. So where deliveries are limited, they are counted from the first failure on, and cap the failures.
 
 use super::Store;
 use super::journal::Change;
@@ -9,15 +12,37 @@ use super::phase::Phase;
 use crate::bus::Extension;
 use crate::engine::api::effect::Effects;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::extras::{self, LAST_ERROR, TIMEOUTS, Tag};
+use crate::types::extras::{self, DELIVERIES, LAST_ERROR, TIMEOUTS, Tag};
 use crate::types::{Extras, JobId};
 
 impl Store {
     /// How often the job was delivered in vain, as far as this node knows.
     pub(crate) fn failures(&self, index: JobIndex) -> u32 {
+        self.failures_with(index, false)
+    }
+
+    /// The same, with a failure that has just happened and is not recorded yet.
+    pub(crate) fn failures_with(&self, index: JobIndex, is_failing: bool) -> u32 {
         let job = &self.jobs[index];
-        let timeouts = self.jobs.extras(job).number(TIMEOUTS).unwrap_or(0);
-        u32::from(job.nacks).saturating_add(u32::try_from(timeouts).unwrap_or(u32::MAX))
+        let extras = self.jobs.extras(job);
+        let timeouts = extras.number(TIMEOUTS).unwrap_or(0);
+        let reports = timeouts.saturating_add(u64::from(job.nacks) + u64::from(is_failing));
+        u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
+    }
+
+    /// The job has failed under a delivery limit: its deliveries are counted from now on.
+    pub(crate) fn begin_counting_deliveries(&mut self, index: JobIndex, so_far: u32, out: &mut Effects) {
+        if self.jobs.extras(&self.jobs[index]).get(DELIVERIES).is_none() {
+            self.record_failure(index, DELIVERIES, &u64::from(so_far).to_le_bytes(), out);
+        }
+    }
+
+    /// A worker gets a job that has extras.
+    #[inline(never)]
+    pub(super) fn count_delivery(&mut self, index: JobIndex, out: &mut Effects) {
+        if let Some(before) = self.jobs.extras(&self.jobs[index]).number(DELIVERIES) {
+            self.record_failure(index, DELIVERIES, &before.saturating_add(1).to_le_bytes(), out);
+        }
     }
 
     /// The lease of a worker of this node has run out.
@@ -59,9 +84,9 @@ impl Store {
         if other.is_empty() || self.jobs[index].phase == Phase::Ended {
             return;
         }
-        for tag in [TIMEOUTS, LAST_ERROR] {
+        for tag in [TIMEOUTS, DELIVERIES, LAST_ERROR] {
             let own = self.jobs.extras(&self.jobs[index]);
-            let is_news = if tag == TIMEOUTS {
+            let is_news = if tag != LAST_ERROR {
                 other.number(tag) > own.number(tag)
             } else {
                 own.get(tag).is_none() && !self.exceeds_hard_limit()

@@ -4,7 +4,9 @@ use std::cmp::Ordering;
 
 use super::Store;
 use super::job::{Job, JobFlags};
-use crate::bus::compare_for_job;
+use super::phase::Phase;
+use crate::bus::{Extension, compare_for_job};
+use crate::engine::api::effect::Effects;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -20,6 +22,8 @@ pub(crate) struct NodeReferences {
     removing: NodeSet,
     /// When a pass must check next whether jobs still refer to non-members.
     check_at: Option<UnixMillis>,
+    /// The nodes that have asked for a replica that this node lacks, while it had no link to say so.
+    unanswered: NodeSet,
 }
 
 impl NodeReferences {
@@ -37,6 +41,17 @@ impl NodeReferences {
         (self.referred, self.removing) = (NodeSet::EMPTY, forgotten);
     }
 
+    pub(crate) fn note_unanswered(&mut self, node: NodeIndex) {
+        self.unanswered.insert(node);
+    }
+
+    /// Whether this node owes that one such an answer. True once.
+    pub(crate) fn take_unanswered(&mut self, node: NodeIndex) -> bool {
+        let is_owed = self.unanswered.contains(node);
+        self.unanswered.remove(node);
+        is_owed
+    }
+
     pub(crate) fn note(&mut self, nodes: NodeSet) {
         self.referred = self.referred.union(nodes);
     }
@@ -52,6 +67,26 @@ impl Store {
             } else {
                 self.nodes.release_row(node);
             }
+        }
+    }
+
+    /// Asks the members whether the strangers that jobs name have been removed, perhaps before this node joined.
+    pub(crate) fn ask_about_strangers(&mut self, out: &mut Effects) {
+        for node in self.nodes.strangers().iter() {
+            let question = Extension::AskForgotten(self.nodes.id(node));
+            self.send_extension(self.nodes.members(), JobId::from_bytes([0; 24]), &question, out);
+        }
+    }
+
+    /// Another node asks that.
+    pub(crate) fn ask_forgotten_message(&mut self, sender: NodeIndex, node: NodeId, out: &mut Effects) {
+        if self.nodes.has_forgotten(&node, self.rt.now) {
+            self.send_extension(
+                NodeSet::only(sender),
+                JobId::from_bytes([0; 24]),
+                &Extension::Forgotten(node),
+                out,
+            );
         }
     }
 
@@ -104,6 +139,10 @@ impl Store {
     pub(crate) fn is_counted_here(&self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
         let done = job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED);
-        !done && (!job.is_shared() || self.acts_for_holders(job, self.nodes.alive()))
+        let lacking = match job.phase {
+            Phase::Ended => NodeSet::EMPTY,
+            _ => job.holders().without(job.replicas.confirmed()),
+        };
+        !done && (!job.is_shared() || self.acts_for_holders(job, self.nodes.alive().without(lacking)))
     }
 }

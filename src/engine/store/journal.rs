@@ -114,12 +114,8 @@ impl Store {
     #[inline]
     pub(super) fn log_removal(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
-        // A start drops expired jobs unasked, unless their queue wants dead letters of them.
-        let would_return = || {
-            job.expires_at > self.rt.now
-                || (job.queue != QueueId::NONE
-                    && self.policy(job.queue).may_dead_letter_expired(self.jobs.extras(job)))
-        };
+        // Also of an expired job: by the next start its queue may want dead letters of such jobs.
+        let would_return = || job.expires_at > self.rt.now || job.queue != QueueId::NONE;
         if self.journal.on && job.phase != Phase::Replicating && would_return() {
             self.journal.log.add(&Record::Forgotten { id: job.id }, Hold::Policy);
         }

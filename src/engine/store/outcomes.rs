@@ -312,8 +312,10 @@ impl Store {
         let job = &self.jobs[index];
         let (id, extras) = (job.id, self.jobs.extras_at(index));
         let is_waited_for = self.outcomes.is_watched(id);
-        if mark_of(extras).is_some() {
-            // The next job with this key must not get the same ID.
+        // The next job with this key must not get the same ID. A tombstone would also end the replicas that DELJOB leaves.
+        if mark_of(extras).is_some() && why == EndReason::Deleted {
+            self.end_reasons.insert(with_reason(&id, why), self.rt.now);
+        } else if mark_of(extras).is_some() {
             self.recently_removed.insert(id, self.rt.now);
         }
         let (keep, result) = (self.keep_of(index), extras.get(RESULT));
@@ -482,6 +484,15 @@ impl Store {
         self.jobs.find(id).is_some()
             || self.outcomes.get(id).is_some()
             || self.recently_removed.contains(id, self.rt.now)
+    }
+
+    /// Whether a new job with a key must not get this ID: it is known here, or IDs that derive from it are.
+    pub(crate) fn is_id_used(&self, id: &JobId) -> bool {
+        self.remembers(id)
+            || self.end_reasons.contains(&with_reason(id, EndReason::Deleted), self.rt.now)
+            || [Derivation::DeadLetter, Derivation::Move]
+                .into_iter()
+                .any(|why| self.remembers(&successor_of(id, why)))
     }
 
     /// Whether this node has heard that the job is over. The other one hears it at this moment.

@@ -4,6 +4,7 @@ mod admission;
 mod at_most_once;
 mod batches;
 mod chains;
+mod final_ends;
 mod handoff;
 mod joining;
 mod limits;

@@ -32,7 +32,10 @@ impl Searches {
         out: &mut Effects,
     ) {
         let search = &self.by_key[&key];
-        let others = store.nodes.reachable().intersection(store.nodes.those_maybe_with(KEYS));
+        // A leaving node still holds jobs, and may be adding one.
+        let answering = store.nodes.members().without(store.nodes.unresponsive());
+        let others =
+            store.nodes.reachable().union(answering).intersection(store.nodes.those_maybe_with(KEYS));
         let rest = others.without(search.asked);
         let able = rest.intersection(store.nodes.linked()).intersection(store.nodes.holders_of_keys());
         if able.is_empty() {
@@ -80,7 +83,7 @@ impl Searches {
                     let image = if adds && !is_prepared { None } else { show::image_for_show(store, id) };
                     (KeyAnswer::Known(id, stage), image)
                 }
-                None if store.remembers(&job) => (KeyAnswer::Used, None),
+                None if store.is_id_used(&job) => (KeyAnswer::Used, None),
                 None => (KeyAnswer::Free, None),
             }
         };
@@ -140,9 +143,7 @@ impl Searches {
                     return self.key_is_known(store, replicator, key, known, job, out);
                 }
             }
-            KeyAnswer::Known(..) => {
-                self.by_key.get_mut(&key).expect("it was there a moment ago").is_used = true;
-            }
+            KeyAnswer::Known(id, _) => search.note_other_job(id),
         }
         if self.by_key[&key].silent.is_empty() {
             self.ask_on(store, replicator, key, out);

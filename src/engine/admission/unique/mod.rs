@@ -65,6 +65,16 @@ impl Addition {
         }
     }
 
+    /// For a job that is added once, however often it is asked for: the number from which its ID derives.
+    fn fixed_number(&self) -> Option<u64> {
+        match self.unique.once_added {
+            _ if self.unique.is_cause => Some(0),
+            // A schedule with a key of its own. No minute begins with an odd number.
+            Some(OnceAdded::ScheduleRan { time, .. }) => Some(time.0 | 1),
+            _ => None,
+        }
+    }
+
     fn is_prepared(&self) -> bool {
         self.job.extras.get(PREPARED).is_some()
     }
@@ -122,6 +132,14 @@ pub(super) struct Search {
     look_at: UnixMillis,
 }
 
+impl Search {
+    /// A node names a job that does not settle the search, and so has not said whether it remembers the new job's ID.
+    fn note_other_job(&mut self, id: JobId) {
+        let Some(Asker { wish: Wish::Add(addition), .. }) = self.askers.front() else { return };
+        self.is_used |= id == self.id || addition.fixed_number().is_none();
+    }
+}
+
 /// All keys that are looked for by this node.
 #[derive(Debug, Default)]
 pub(crate) struct Searches {
@@ -131,6 +149,10 @@ pub(crate) struct Searches {
     last_question: u64,
     /// Nodes that were waited for in vain. They are asked, but nobody waits for them.
     unheard: NodeSet,
+    /// The nodes that have answered on some link.
+    met: NodeSet,
+    /// When this node or another may have restarted. It then forgot the IDs in use, from which those of live jobs may derive.
+    last_restart: Option<UnixMillis>,
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
 }
@@ -322,16 +344,19 @@ impl Searches {
         if let SearchStage::Asking | SearchStage::Creating = search.stage {
             return;
         }
-        let mut first_id = search.id;
+        let (mut first_id, mut may_be_used) = (search.id, false);
         if let Wish::Add(addition) = &asker.wish {
             if addition.deadline <= store.rt.now && search.stage == SearchStage::GivingWay {
                 return self.refuse_front(store, key, Refusal::NotReplicated, out);
             }
-            let number = if addition.unique.is_cause { 0 } else { store.rt.now.0 - store.rt.now.0 % SAME_ID };
+            let minute = store.rt.now.0 - store.rt.now.0 % SAME_ID;
+            let number = addition.fixed_number().unwrap_or(minute);
+            may_be_used =
+                addition.fixed_number().is_none() && self.last_restart.is_some_and(|at| at.0 >= minute);
             let once = admit::may_come_once(store, &search.queue, &addition.job);
             first_id = JobId::with_key(&search.queue, &search.key, number, !once);
         }
-        let is_used = store.remembers(&first_id);
+        let is_used = may_be_used || store.is_id_used(&first_id);
         self.last_question += 1;
         let question = self.last_question;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
@@ -345,19 +370,26 @@ impl Searches {
         }
     }
 
-    pub(crate) fn admission_hears(&mut self, event: &Lifecycle) {
+    pub(crate) fn admission_hears(&mut self, store: &Store, event: &Lifecycle) {
         match *event {
-            Lifecycle::NodeForgotten(node) => self.unheard.remove(node),
+            Lifecycle::NodeForgotten(node) => {
+                self.unheard.remove(node);
+                self.met.remove(node);
+            }
+            Lifecycle::NodeBack(node) => self.unheard.remove(node),
+            Lifecycle::NodeAnswers(node) if self.met.contains(node) => self.last_restart = Some(store.rt.now),
+            Lifecycle::NodeAnswers(node) => self.met.insert(node),
             Lifecycle::Flushed => self.clear(),
-            Lifecycle::NodeBack(_)
-            | Lifecycle::NodeAnswers(_)
-            | Lifecycle::NodeMeetsAgain(_)
+            Lifecycle::Restored => {
+                let has_run_before = store.jobs.len() > 0 || !store.nodes.is_alone();
+                self.last_restart = has_run_before.then_some(store.rt.now);
+            }
+            Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged
             | Lifecycle::Leaving(_)
-            | Lifecycle::PolicyChanged
-            | Lifecycle::Restored => {}
+            | Lifecycle::PolicyChanged => {}
         }
     }
 }
@@ -366,7 +398,9 @@ impl Searches {
 pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
     let jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id)).map(|index| &store.jobs[index]);
     let alive = jobs.filter(|job| job.phase != Phase::Ended && !store.is_purged(job)).map(|job| {
-        let stage = if job.is_in_flight() { KeyStage::Working } else { KeyStage::Waits };
+        // To replace a job in hand-off would discard its successor.
+        let is_busy = job.is_in_flight() || job.phase == Phase::HandingOff;
+        let stage = if is_busy { KeyStage::Working } else { KeyStage::Waits };
         (job.ctime, Known { id: job.id, stage, is_prepared: store.jobs.extras(job).get(PREPARED).is_some() })
     });
     // Of two the later one takes the place of the other.

@@ -32,8 +32,9 @@ impl Searches {
             return false;
         }
         search.is_inherited |= Some(known.id) == addition.predecessor();
-        search.is_used |= known.id == search.id && !addition.unique.is_cause;
-        addition.is_met_by(known)
+        let is_met = addition.is_met_by(known);
+        search.note_other_job(known.id);
+        is_met
     }
 
     /// A job has the key: all who wait for that are answered. Whoever wants to replace it has to ask everybody first.
@@ -60,6 +61,9 @@ impl Searches {
             if let Wish::Add(addition) = &asker.wish
                 && addition.unique.replace
                 && stage == KeyStage::Waits
+                && addition.fixed_number().is_none_or(|number| {
+                    id != JobId::with_key(&search.queue, &search.key, number, id.is_at_least_once())
+                })
             {
                 search.replaced = Some(id);
                 if search.stage == SearchStage::Asking && search.silent.is_empty() {
@@ -132,7 +136,7 @@ impl Searches {
 
             return;
         };
-        if addition.unique.is_cause && search.is_used {
+        if addition.fixed_number().is_some() && search.is_used {
             // It was there and is over: what was to be done because of the cause was done.
             let id = search.id;
             let (client, wish) = self.pop_front(store, key);
@@ -162,7 +166,7 @@ impl Searches {
         }
         let search = self.by_key.get_mut(&key).expect("its caller has it");
         let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front_mut() else { return };
-        let needs_new_id = search.is_used || search.replaced.is_some();
+        let needs_new_id = addition.fixed_number().is_none() && (search.is_used || search.replaced.is_some());
         let origin = if let Some(OnceAdded::Replayed { .. }) = addition.unique.once_added {
             Origin::Replay
         } else {

@@ -111,6 +111,8 @@ pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
         Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
             Some(ActiveJob::Delayed)
         }
+        // Another holder has announced a committed job's delay, or a hand-off.
+        Phase::BackingOff if job.nacks == 0 && job.additional_deliveries == 0 => None,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Some(ActiveJob::Retrying),
         Phase::Replicating
         | Phase::Queued

@@ -277,7 +277,9 @@ fn patience_with(store: &Store, name: &[u8]) -> Millis {
     let able = store.nodes.reachable().intersection(store.nodes.holders_of_keys());
     let order =
         store.nodes.homes_of(PlaceName::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
-    let before = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);
+    let place = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);
+    // The others leave a leaving node out of the order.
+    let before = if store.nodes.is_leaving() { order.len() - 1 } else { place };
     Millis(before as u64 * 2 * store.rt.settings.node_timeout.0)
 }
 

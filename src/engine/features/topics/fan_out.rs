@@ -159,6 +159,11 @@ fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) 
         let child = admit::admit(store, replicator, spec, Origin::FanOut)
             .map(|draft| store.make(draft))
             .expect("fan-out obeys no limit");
+        // It has the creation time of its parent, so a purge of its queue since then covers it.
+        if store.is_purged(&store.jobs[child]) {
+            store.drop_record(child);
+            continue;
+        }
         store.confirm_replicas(child, confirmed.intersection(store.jobs[child].holders()));
         jobs.push(child);
     }

@@ -111,6 +111,9 @@ impl Store {
         let job = &mut self.jobs[index];
         job.flags.insert(JobFlags::DELIVERED);
         if !job.is_at_most_once() {
+            if job.has_extras() {
+                self.count_delivery(index, out);
+            }
             self.set_due(index, Due::Leased(lease));
             if lease.is_some() {
                 self.tell_long_lease(self.jobs[index].holders(), index, out);

@@ -292,7 +292,12 @@ impl Discipline {
         if !self.has_next(taker) {
             return None;
         }
-        let job = match (self.groups.first_granted(), taker) {
+        // A job of a higher priority may have come since the vote.
+        let is_outranked = |job| {
+            let first = self.first_of_lanes(jobs).filter(|_| taker == Taker::Worker);
+            first.is_some_and(|first| priority_of(jobs, first) > priority_of(jobs, job))
+        };
+        let job = match (self.groups.first_granted().filter(|(job, _)| !is_outranked(*job)), taker) {
             (Some((_, until)), Taker::Worker) if until <= now => return None,
             (Some((job, _)), _) => job,
             (None, Taker::Node) if self.is_group_next => self.groups.first_ready()?.1,
