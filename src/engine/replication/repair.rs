@@ -13,7 +13,7 @@ use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::job::Job;
+use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::due::pause_left;
 use crate::engine::store::phase::Phase;
@@ -309,8 +309,17 @@ fn tell_where_it_is(store: &mut Store, index: JobIndex, back: NodeSet, out: &mut
     if let Some(pause) = pause_left(job, store.rt.now) {
         return store.tell_that_held_to(back, index, pause, Counts::NONE, out);
     }
-    // Every holder tells them, since the one that would do it for all may have no replica.
-    name_holders(store, index, back, out);
+    if !job.flags.contains(JobFlags::ANNOUNCED) && !job.requeue_at.is_never() {
+        return name_holders(store, index, back, out);
+    }
+    let others = job.replicas.confirmed().intersection(store.nodes.alive()).without(back);
+    if store.is_first_of(others, job.id) {
+        // The node that had it in its queue may be among them, and be back without its jobs.
+        recovery::remind(store, index, back, out);
+    } else if !job.is_at_most_once() {
+        // The holder that is to remind them may have no replica itself.
+        name_holders(store, index, others, out);
+    }
 }
 
 /// Sends these nodes the holders of a job. One that has no replica says so.
