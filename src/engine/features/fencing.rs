@@ -2,6 +2,7 @@
 //!
 //! Only a holder can check a token. A node without a replica forwards the command to all others, and the responsible holder
 //! runs it. So a worker may reconnect to any node. For THEN the holder only verifies the token, and the node goes on itself.
+//! If the responsible holder stays silent, the command is forwarded once more, and the next holder runs it.
 
 use super::{retry, worker};
 use crate::bus::{Extension, Features};
@@ -17,7 +18,7 @@ use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
-use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// How long a node waits for the result of a forwarded command.
 const TIMEOUT: Millis = Millis(1000);
@@ -27,6 +28,8 @@ const COMMAND: Tag = Tag(1000);
 const SPAN: Tag = Tag(1001);
 const NUMBER: Tag = Tag(1002);
 const REFUSAL: Tag = Tag(1003);
+/// The IDs of the nodes that did not answer the first time.
+const SILENT: Tag = Tag(1004);
 
 /// What a holder can refuse such a command with. The position in this list travels.
 const REFUSALS: [Refusal; 5] =
@@ -47,6 +50,8 @@ pub(crate) struct Forwards {
 #[derive(Debug)]
 struct Worker {
     client: ClientId,
+    id: JobId,
+    command: Extras<'static>,
     /// The job that it adds with THEN.
     then: Option<Box<OwnedAdd>>,
 }
@@ -75,7 +80,8 @@ impl Forwards {
             let reply = run_fenced(store, replicator, request, progress, out);
             return out.reply(client, reply);
         }
-        self.forward(store, Worker { client, then: None }, request.id, write_command(request, progress), out);
+        let worker = Worker { client, id: request.id, command: write_command(request, progress), then: None };
+        self.forward(store, worker, peers(store), out);
     }
 
     /// Asks the holders about the token of a THEN request that this node cannot check. Returns any other request.
@@ -95,13 +101,8 @@ impl Forwards {
             return Some(request);
         }
         let (id, command) = (*id, Extras::NONE.with(COMMAND, VERIFY).with(TOKEN, token));
-        self.forward(
-            store,
-            Worker { client, then: Some(Box::new(OwnedAdd::unique(request))) },
-            id,
-            command,
-            out,
-        );
+        let then = Some(Box::new(OwnedAdd::unique(request)));
+        self.forward(store, Worker { client, id, command, then }, peers(store), out);
         None
     }
 
@@ -109,15 +110,8 @@ impl Forwards {
         std::mem::take(&mut self.verified)
     }
 
-    fn forward(
-        &mut self,
-        store: &mut Store,
-        worker: Worker,
-        id: JobId,
-        command: Extras<'_>,
-        out: &mut Effects,
-    ) {
-        let asked = peers(store);
+    fn forward(&mut self, store: &mut Store, worker: Worker, asked: NodeSet, out: &mut Effects) {
+        let (id, command) = (worker.id, worker.command.clone());
         store.rt.blocked.insert(worker.client, WaitsFor::Nodes);
         let request = self.rounds.begin(Some(worker), asked, asked, store.rt.now + TIMEOUT);
         self.rounds.reply(request, NodeIndex::MYSELF, |_| {});
@@ -143,8 +137,20 @@ impl Forwards {
 
     /// If no holder has run the command, the worker must take the job for lost to it, whether all nodes have answered or not.
     fn end_forward(&mut self, store: &mut Store, gathered: Gathered<Option<Worker>>, out: &mut Effects) {
-        if let Gathered::Complete(Some(worker)) | Gathered::Partial(Some(worker), _) = gathered {
-            self.settle(store, worker, None, out);
+        match gathered {
+            Gathered::Partial(Some(mut worker), silent)
+                if worker.command.get(SILENT).is_none()
+                    && !peers(store).without(silent).is_empty()
+                    && store.rt.blocked.waits_for(worker.client).is_some() =>
+            {
+                let ids: Vec<u8> = silent.iter().flat_map(|node| *store.nodes.id(node).bytes()).collect();
+                worker.command.set(SILENT, &ids);
+                self.forward(store, worker, peers(store).without(silent), out);
+            }
+            Gathered::Complete(Some(worker)) | Gathered::Partial(Some(worker), _) => {
+                self.settle(store, worker, None, out)
+            }
+            Gathered::Complete(None) | Gathered::Partial(None, _) => {}
         }
     }
 
@@ -209,7 +215,11 @@ pub(crate) fn forward_message(
     command: &Extras<'_>,
     out: &mut Effects,
 ) {
-    let others = store.nodes.responsive().without(NodeSet::only(sender));
+    let mut others = store.nodes.responsive().without(NodeSet::only(sender));
+    let silent = command.get(SILENT).unwrap_or_default().as_chunks().0.iter();
+    silent
+        .filter_map(|id| store.nodes.find_member(&NodeId::from_bytes(*id)))
+        .for_each(|node| others.remove(node));
     let is_responsible = store.jobs.find(&id).is_some_and(|index| {
         let job = &store.jobs[index];
         job.is_in_flight() || store.is_first_of(job.replicas.confirmed().intersection(others), id)

@@ -244,3 +244,29 @@ fn a_node_without_a_replica_accepts_the_current_token() {
         assert_eq!(["q", "q.dead"].map(|queue| net.bodies(queue).len()), lengths);
     });
 }
+
+#[test]
+fn another_holder_runs_a_forwarded_command_if_the_responsible_one_is_frozen() {
+    each(
+        [
+            "ACKJOB % TOKEN 1",
+            "NACK % TOKEN 1",
+            "WORKING % TOKEN 1",
+            "ACKJOB % TOKEN 1 THEN ADDJOB next x 0 REPLICATE 1",
+        ],
+        |command| {
+            // The ID of a job decides which holder is responsible.
+            for earlier_jobs in 0..6 {
+                let mut net = cluster(3);
+                (0..earlier_jobs).for_each(|_| _ = net.must(0, "ADDJOB other x 0"));
+                net.must(0, "ADDJOB q x 0 REPLICATE 2");
+                let job = net.fetch(0, "FROM q");
+                let place = if net.show(1, &job.id, "state").is_none() { 1 } else { 2 };
+                net.freeze(0);
+                let worker = net.tell(place, &command.replace('%', &job.id));
+                let reply = net.await_answer(place, worker, Millis(2500)).expect("a reply");
+                assert!(!reply.starts_with('-'), "{reply}");
+            }
+        },
+    );
+}
