@@ -11,7 +11,11 @@ const NODE_ENTRIES: usize = 11;
 
 /// A heap block of so many bytes with its header; none for no bytes.
 pub(crate) const fn block_bytes(len: usize) -> usize {
-    if len == 0 { 0 } else { (len + 8).next_multiple_of(16) }
+    match len {
+        0 => 0,
+        1..=24 => 32,
+        _ => (len + 8).next_multiple_of(16),
+    }
 }
 
 /// One entry of a large B-tree. Insertions in order leave its nodes about half full.
