@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Read as _;
 
 use crate::http::Http;
-use crate::support::{Connection, Scratch};
+use crate::support::{Connection, Scratch, free_port};
 use crate::tools::{launch, launch_piped, text, wait_until, words};
 
 #[test]
@@ -98,8 +98,11 @@ fn a_maxmemory_above_what_the_machine_has_is_a_warning_with_both_numbers() {
 #[test]
 fn a_refused_tick_of_a_schedule_is_logged_once_and_counted_each_time() {
     let dir = Scratch::new();
-    let log = dir.path().join("my.log");
-    let http = Http::start(&["--logfile", log.to_str().expect("the path is text")]);
+    let (log, http_port) = (dir.path().join("my.log"), free_port());
+    let server = launch(dir.path(), |port| {
+        words(&format!("--port {port} --bind 127.0.0.1 --http-port {http_port} --logfile my.log"))
+    });
+    let http = Http { server, port: http_port };
     let mut connection = http.server.connect();
     connection.run("PAUSE q in");
     connection.run("CRON SET beat EVERY 1s QUEUE q BODY x");

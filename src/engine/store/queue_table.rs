@@ -125,7 +125,10 @@ impl QueueTable {
 
     #[inline]
     fn heap_bytes_of(&self, id: QueueId) -> usize {
-        self.slot(id.0 as usize).map_or(0, |(_, queue)| queue.heap_bytes())
+        self.entries
+            .get(id.0 as usize)
+            .and_then(|entry| entry.as_ref()?.queue.as_deref())
+            .map_or(0, Queue::heap_bytes)
     }
 
     /// Must precede every change of a queue.
