@@ -85,7 +85,11 @@ impl Claims {
     }
 
     /// Sets or clears a flag, and returns whether it was set.
+    #[inline]
     fn replace(&mut self, index: JobIndex, flag: u8, is_set: bool) -> bool {
+        if !is_set && self.noted == 0 {
+            return false;
+        }
         let note = self.note(index);
         self.set(index, Note { flags: if is_set { note.flags | flag } else { note.flags & !flag }, ..note });
         note.flags & flag != 0
@@ -124,6 +128,7 @@ impl Claims {
     }
 
     /// Notes whether the job is late for its queue because of a restart. Returns whether that was so.
+    #[inline]
     pub(crate) fn set_restored(&mut self, index: JobIndex, is_restored: bool) -> bool {
         self.replace(index, RESTORED, is_restored)
     }

@@ -132,15 +132,22 @@ impl Store {
         }
     }
 
-    /// Their sum. Every new job asks for it, and bytes in memory cannot overflow, so the additions are unchecked.
+    /// Their sum.
     #[inline(always)]
     pub(super) fn used_memory(&self) -> u64 {
+        self.memory_with(self.queues.bytes())
+    }
+
+    /// The sum with this figure for the queues. Every new job asks for it, and bytes in memory cannot overflow, so the
+    /// additions are unchecked.
+    #[inline(always)]
+    fn memory_with(&self, queue_bytes: usize) -> u64 {
         let parts = [
             self.job_bytes(),
             self.jobs.extras_bytes(),
             self.outcomes.bytes(),
             self.tombstone_bytes(),
-            self.queues.bytes(),
+            queue_bytes,
             self.queues.policies.heap_bytes(),
             self.memory.waiters,
         ];
@@ -197,9 +204,19 @@ impl Store {
         }
     }
 
+    /// Far below the limit this leaves out the queue that changed last, which is slow to count. Apart from a small constant,
+    /// one queue's structures are smaller than the records of its jobs.
+    #[inline(always)]
     pub(crate) fn is_short_of_memory(&self) -> bool {
         let max = self.rt.settings.maxmemory;
-        max > 0 && self.used_memory() > max / 100 * 95
+        let may_be_short =
+            || self.memory_with(self.queues.settled_bytes()).saturating_add(LEAST_HEADROOM) > max / 4;
+        max > 0 && may_be_short() && self.is_above_limit()
+    }
+
+    #[inline(never)]
+    fn is_above_limit(&self) -> bool {
+        self.memory_level() == MemoryLevel::Critical
     }
 
     /// What workers may use above `maxmemory` while they drain a full node.

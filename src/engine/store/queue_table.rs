@@ -120,7 +120,13 @@ impl QueueTable {
     /// Accounted bytes of all names and queues, without the entries for jobs.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.heap_bytes_of(self.changing) + self.prefixes.bytes() + self.scan_order.bytes()
+        self.settled_bytes() + self.heap_bytes_of(self.changing)
+    }
+
+    /// The same without the structures of the queue that changed last.
+    #[inline]
+    pub(super) fn settled_bytes(&self) -> usize {
+        self.bytes.wrapping_add(self.prefixes.bytes()).wrapping_add(self.scan_order.bytes())
     }
 
     #[inline]
