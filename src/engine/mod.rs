@@ -72,6 +72,8 @@ pub use api::schedule::{
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
 pub(crate) use router::inbox::step_notices;
+#[doc(hidden)]
+pub use router::membership::prepare_to_stop;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
 pub use store::restore::Requeueing;

@@ -201,8 +201,18 @@ impl Server {
             self.load_on().map_err(RunError::Aof)?;
             self.operator.turn_ended(self.clock.since_tick());
             if let Some(ending) = self.ending {
+                self.prepare_to_stop();
                 return Ok(ending);
             }
+        }
+    }
+
+    fn prepare_to_stop(&mut self) {
+        if self.aof.load.is_none() {
+            self.effects.clear();
+            crate::engine::prepare_to_stop(&mut self.engine, self.now, &mut self.effects);
+            self.perform(u32::MAX);
+            self.flush_dirty();
         }
     }
 

@@ -31,6 +31,8 @@ const RECENT_EXPIRY: Millis = Millis(30_000);
 pub(crate) enum Death {
     /// It was handed out as often as its queue allows.
     MaxDeliveries,
+    /// The same, found out after the last failure was counted.
+    Exhausted,
     /// A worker said that it cannot be done.
     Rejected,
     /// Nobody had done it when its time to live was over.
@@ -44,7 +46,7 @@ pub(crate) enum Death {
 impl Death {
     const fn word(self) -> &'static str {
         match self {
-            Death::MaxDeliveries => "max-deliveries",
+            Death::MaxDeliveries | Death::Exhausted => "max-deliveries",
             Death::Rejected => "rejected",
             Death::Expired | Death::OutOfTime => "expired",
             Death::NoRoom => "no-room",
@@ -125,7 +127,7 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     let is_failing = match why {
         Death::MaxDeliveries | Death::Rejected | Death::OutOfTime => true,
         Death::Expired => job.is_in_flight(),
-        Death::NoRoom => false,
+        Death::Exhausted | Death::NoRoom => false,
     };
     let deliveries = store.failures_with(index, is_failing).to_string();
     let added = job.ctime.millis().0.to_string();

@@ -1,6 +1,7 @@
 //! A node that has just joined or restarted holds new jobs back until it knows the cluster's members and policies.
 //!
 //! Otherwise it would ignore pauses, limits and bindings, choose too few replicas, and look for keys at too few nodes.
+//! Schedules and acknowledgements of unknown jobs wait too, and deletions of policies apply to values that are yet to come.
 //!
 //! It probes its peers. A reply proves that the peer takes it for a member, and says how many nodes the peer reaches. Then
 //! it asks for the policies and probes again: that reply arrives behind them. A new member needs it from every peer, a
@@ -91,7 +92,7 @@ impl Joining {
             synced: none,
             reached_by_peers: 0,
         });
-        self.has_waited = true;
+        (self.has_waited, store.rt.is_joining) = (true, true);
         store.rt.work_by(now);
     }
 
@@ -135,7 +136,7 @@ impl Joining {
             });
             return Vec::new();
         }
-        self.wait = None;
+        (self.wait, store.rt.is_joining) = (None, false);
         store.memory.waiters -= std::mem::take(&mut self.held_bytes);
         let connected = self.held.drain(..).filter(|held| store.rt.blocked.remove(held.client).is_some());
         connected

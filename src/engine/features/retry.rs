@@ -90,6 +90,18 @@ pub(super) fn lease_ran_out(
     try_again_later(store, replicator, index, Cause::Timer, None, out);
 }
 
+/// A backoff is over. Another holder's count of the last delivery may have come only after the NACK. True if the job has had
+/// its deliveries, and becomes a dead letter.
+pub(super) fn give_up_if_exhausted(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
+    (1..=store.failures(index)).contains(&retry_rules(store, index).max_deliveries)
+        && dead_letter::dead_letter(store, replicator, index, Death::Exhausted, out)
+}
+
 /// The job's own rules, else those of its queue.
 pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
     let job = &store.jobs[index];

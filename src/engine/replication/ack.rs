@@ -314,8 +314,10 @@ pub(super) fn ask_for_ack(store: &mut Store, index: JobIndex, nodes: NodeSet, ou
 fn is_collected(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     // A job that nobody knows is not looked for any more when everybody has said so. A failing node may know it.
-    let expected = if job.is_dummy() { store.nodes.members() } else { job.holders() };
-    job.replicas.acknowledged().contains_all(expected)
+    if job.is_dummy() {
+        return !store.rt.is_joining && job.replicas.acknowledged().contains_all(store.nodes.members());
+    }
+    job.replicas.acknowledged().contains_all(job.holders())
 }
 
 /// The digest of a set of holders; 0 for none, which stands for "does not know the job".
@@ -327,13 +329,13 @@ fn digest_of(store: &Store, nodes: NodeSet) -> u32 {
 /// remembers the acknowledgement as well, until everybody has heard of it: nobody else would.
 fn ack_unknown(store: &mut Store, id: JobId, why: EndReason, out: &mut Effects) {
     // The only holder of an at-most-once job may be away, and would deliver a cancelled job when it is back.
-    let may_miss_it =
-        why != EndReason::Acknowledged && !store.nodes.acquainted().contains_all(store.nodes.members());
+    let may_miss_it = why != EndReason::Acknowledged
+        && (store.rt.is_joining || !store.nodes.acquainted().contains_all(store.nodes.members()));
     if !id.is_at_least_once() && !may_miss_it {
         return ack_unknown_once(store, id, why, out);
     }
     // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.
-    if store.nodes.is_alone() {
+    if store.nodes.is_alone() && !store.rt.is_joining {
         return;
     }
     // The ID tells the time to live in whole minutes, rounded down.
@@ -443,7 +445,7 @@ pub(crate) fn holders(store: &mut Store, sender: NodeIndex, id: JobId, nodes: &[
 pub(super) fn disown(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
     if store.recently_removed.contains(&id, store.rt.now) {
         answer_for_the_gone(store, sender, id, out);
-    } else if store.nodes.extended().contains(sender) {
+    } else if store.nodes.extended().intersection(store.nodes.linked()).contains(sender) {
         let message = Message::Holders { job: id, nodes: Vec::new().into() };
         store.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
     } else {

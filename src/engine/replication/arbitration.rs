@@ -8,6 +8,7 @@
 use std::cmp::Ordering;
 
 use super::ack;
+use super::handoff::HAND_OVER;
 use crate::bus::{Counts, Extension, Notice, Totals, compare_for_job};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::PauseState;
@@ -129,12 +130,16 @@ pub(crate) fn held_back_message(
 ) {
     if let Some(index) = store.jobs.find(&id)
         && let job = &store.jobs[index]
-        && job.phase == Phase::BackingOff
         && totals.nacks <= job.nacks
         && totals.additional_deliveries <= job.additional_deliveries
-        && pause_left(job, store.rt.now).is_some_and(|left| left >= pause)
+        && match job.phase {
+            // Holders round a backoff down when they repeat it to each other.
+            Phase::BackingOff => pause_left(job, store.rt.now).is_some_and(|left| left >= pause),
+            // The sender was away, and repeats the backoff that preceded this delivery.
+            Phase::Leased => job.is_leased(store.rt.now + pause) && pause != HAND_OVER,
+            _ => false,
+        }
     {
-        // Holders round a backoff down when they repeat it to each other.
         return note_holder(store, index, sender);
     }
     if let Some(index) = leave_to(store, sender, id, Due::HeldElsewhere(pause), out) {
@@ -208,6 +213,17 @@ pub(crate) fn lease_message(
     let is_known = store.jobs.find(&id).is_some_and(|index| !store.jobs[index].is_at_most_once());
     if is_known && let Some(index) = leave_to(store, sender, id, Due::LeasedElsewhere(left), out) {
         store.mark_changed(index, Change::Standing);
+    }
+}
+
+/// This node is about to stop, and will not object to WILLQUEUE: the other holders must know of its workers' leases.
+pub(crate) fn announce_leases(store: &mut Store, out: &mut Effects) {
+    if store.nodes.is_alone() || store.count_in(Phase::Leased) == 0 {
+        return;
+    }
+    let leased = store.jobs.iter().filter(|(_, job)| job.is_leased(store.rt.now) && !job.is_at_most_once());
+    for (index, holders) in leased.map(|(index, job)| (index, job.holders())).collect::<Vec<_>>() {
+        store.tell_leased(holders, index, out);
     }
 }
 

@@ -260,7 +260,7 @@ impl Replicator {
     #[inline]
     pub(super) fn set_free(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let keeps = store.jobs[index].holders().contains(NodeIndex::MYSELF);
-        if !keeps && set_free_elsewhere(store, &mut self.releases, index, store.jobs[index].delay, out) {
+        if !keeps && set_free_elsewhere(store, &mut self.releases, index, delay_left(store, index), out) {
             let job = &store.jobs[index];
             if job.lacks_copies()
                 && let Some(holder) =
@@ -274,6 +274,14 @@ impl Replicator {
             self.come_into_being(store, index, out);
         }
     }
+}
+
+/// What the wait for replicas has left of a new job's delay. The first replicas have counted from the start.
+fn delay_left(store: &Store, index: JobIndex) -> Span32 {
+    let (job, now) = (&store.jobs[index], store.rt.now);
+    let left = job.end_of_delay(now).since(now);
+    // A short wait leaves whole seconds as they are, which is all that RC1 can be told.
+    if job.delay.millis().0 - left.0 < NEXT_TRY.0 { job.delay } else { Span32::new(left) }
 }
 
 /// What is known of a job made from this draft while it waits for its replicas.

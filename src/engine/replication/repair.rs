@@ -333,7 +333,7 @@ fn name_holders(store: &mut Store, index: JobIndex, to: NodeSet, out: &mut Effec
 
 /// Checks the replicas that this node believes in. A replica lists every node that was asked for one, also those that refused it
 /// or have lost it since.
-pub(super) fn probe_holders(store: &mut Store, index: JobIndex, out: &mut Effects) {
+pub(crate) fn probe_holders(store: &mut Store, index: JobIndex, out: &mut Effects) {
     let job = &store.jobs[index];
     if !job.is_at_most_once() && job.phase != Phase::Replicating {
         name_holders(store, index, job.replicas.confirmed().intersection(store.nodes.alive()), out);

@@ -12,10 +12,18 @@ use crate::engine::api::input::{ClientId, LinkId, Via};
 use crate::engine::api::reply::{ClusterInfo, Refusal, Reply};
 use crate::engine::api::request::ClusterRequest;
 use crate::engine::cluster::{self, Cluster, Heartbeat, Turn};
+use crate::engine::replication::arbitration;
 use crate::engine::runtime::Runtime;
 use crate::engine::runtime::event::Lifecycle;
 use crate::engine::store::Store;
 use crate::types::{NodeId, NodeIndex, UnixMillis};
+
+/// The driver is about to stop the process on purpose. Tells the other nodes what they must know in its absence.
+#[doc(hidden)]
+pub fn prepare_to_stop(engine: &mut Engine, now: UnixMillis, out: &mut Effects) {
+    engine.store.rt.now = engine.store.rt.now.max(now);
+    arbitration::announce_leases(&mut engine.store, out);
+}
 
 impl Engine {
     /// Lets the cluster half take in something, and acts on what came of it.

@@ -28,6 +28,8 @@ pub(crate) struct Runtime {
     pub(crate) events: VecDeque<Event>,
     /// Until then there is no background work to do.
     pub(crate) work_at: UnixMillis,
+    /// This node has just joined or restarted, and may not know all members and policies yet.
+    pub(crate) is_joining: bool,
 }
 
 impl Runtime {
@@ -37,10 +39,8 @@ impl Runtime {
         let (mut ids, rng) = (StdRng::from_seed(seed), StdRng::from_seed(seed.map(|byte| !byte)));
         let table_seed = ids.next_u64();
         let blocked = Blocked::new(table_seed);
-        (
-            Runtime { settings, now, ids, rng, blocked, events: VecDeque::new(), work_at: UnixMillis::NEVER },
-            table_seed,
-        )
+        let (events, work_at) = (VecDeque::new(), UnixMillis::NEVER);
+        (Runtime { settings, now, ids, rng, blocked, events, work_at, is_joining: false }, table_seed)
     }
 
     /// There is background work that must go on at this time, if not before.

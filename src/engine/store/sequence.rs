@@ -57,8 +57,9 @@ impl Store {
         let (Some(group), Some(place)) = (extras.get(GROUP), extras.number(PLACE)) else { return };
         let (id, targets, group) = (job.id, targets.to_vec(), group.to_vec());
         self.release_group_places(index);
-        // A list from another node may name a queue twice.
-        let mut seen = BTreeSet::new();
+        // A list from another node may name a queue twice. In a topic that is bound to itself, the job holds its own place.
+        let own = self.jobs.member(index).map(|member| self.queues.name(member.group.queue).to_vec());
+        let mut seen = BTreeSet::from_iter(own.as_deref());
         for (queue, _) in Pairs::new(&targets).filter(|(queue, _)| seen.insert(*queue)) {
             let queue = self.queues.intern(queue);
             self.queues.retain(queue);

@@ -54,6 +54,16 @@ impl World {
         self.after_step(node);
     }
 
+    /// What the server does last at SHUTDOWN.
+    pub fn prepare_to_stop(&mut self, node: usize) {
+        let state = &mut self.nodes[node];
+        let Some(engine) = &mut state.engine else { return };
+        let axis = state.clock.tick(self.now);
+        state.effects.clear();
+        disque::engine::prepare_to_stop(engine, axis, &mut state.effects);
+        self.after_step(node);
+    }
+
     fn after_step(&mut self, node: usize) {
         let effects = std::mem::take(&mut self.nodes[node].effects);
         self.perform(node, &effects);

@@ -291,7 +291,10 @@ fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
         task.last_job_at += SEARCH_PAUSE;
         return;
     }
-    task.is_running = !store.nodes.is_alone() && store.rt.now.since(task.last_job_at) < DONE_AFTER;
+    // Jobs that the destination refuses would stay here, and keep a drain from finishing.
+    let blocks_drain = store.nodes.is_leaving() && task.refusal.is_some();
+    task.is_running =
+        !store.nodes.is_alone() && !blocks_drain && store.rt.now.since(task.last_job_at) < DONE_AFTER;
     if !task.is_running {
         return;
     }

@@ -42,6 +42,16 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
                 known.retain(|known| fields.iter().any(|field| field.name().as_bytes() == &**known));
             }
             let count = known.len() as i64;
+            if store.rt.is_joining && store.queues.policies.has_room_for(queue.len()) {
+                // The values may be yet to come.
+                let all = PolicyField::ALL.iter().filter(|field| {
+                    !PolicyField::OF_TENANTS.contains(field) && !is_of_purge(field.name().as_bytes())
+                });
+                let named: Vec<_> = if fields.is_empty() { all.collect() } else { fields.iter().collect() };
+                known.extend(named.into_iter().map(|field| field.name().as_bytes().into()));
+                known.sort();
+                known.dedup();
+            }
             store.change_policy(queue, known.into_iter().map(|field| (field, None)).collect(), out);
             store.store_policies(out);
             Reply::Int(count)

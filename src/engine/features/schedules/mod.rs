@@ -29,6 +29,8 @@ use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 pub(super) const COPIES_TIME: Millis = Millis(5000);
 /// How often a node looks again at a time that has no job yet, though it should.
 const LOOK_AGAIN: Millis = Millis(500);
+/// The same while the node joins: the others may have added the job while it was down.
+const JOINING_LOOK_AGAIN: Millis = Millis(20);
 /// How late a time may get its job that counts as missed only then.
 const IN_TIME: Millis = Millis(60_000);
 /// For how long a job keeps its time to itself beyond the next two times: longer than nodes need to hear of it.
@@ -161,6 +163,9 @@ impl Schedules {
         // A node that was away hears first what the others did meanwhile.
         let was_away = noticed.since(due) > timeout && !store.nodes.is_alone();
         let acts_at = noticed + if was_away { patience.max(timeout) } else { patience };
+        if store.rt.is_joining {
+            return self.plan_schedule(store, name, now + JOINING_LOOK_AGAIN);
+        }
         if acts_at > now {
             return self.plan_schedule(store, name, acts_at.min(now + LOOK_AGAIN));
         }

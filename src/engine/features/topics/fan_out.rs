@@ -20,7 +20,7 @@ use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::AddJob;
 use crate::engine::features::bulk::moving;
-use crate::engine::replication::Replicator;
+use crate::engine::replication::{Replicator, repair};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -111,6 +111,9 @@ pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: Job
         }
         if store.jobs[job].lacks_copies() {
             replicator.verify_copies_later(store, job);
+        } else if store.jobs[job].holders().len() > u32::from(store.jobs[job].replicate) {
+            // More nodes were asked for the parent than it needed, so some may have refused it.
+            repair::probe_holders(store, job, out);
         }
         store.queue(job, Cause::First, out);
     }

@@ -148,6 +148,7 @@ impl Cluster {
     /// SHUTDOWN: the AOF is written to its end, and what waited for that is sent.
     pub fn shut_down(&mut self, node: usize) {
         let life = self.world.nodes[node].life;
+        self.world.prepare_to_stop(node);
         // Each turn is one call of the disk, and a full disk never gets done.
         for _ in 0..8 {
             if self.world.nodes[node].log.as_ref().is_some_and(|log| log.writer_busy || log.writer_has_work())

@@ -123,10 +123,16 @@ impl<'a> Model<'a> {
         let (state, reason, at) = (row.text_at(1), row.text_at(2), call.finished);
         let is_healthy = !self.timeline.has_fault(ALL_NODES, job.admitted(), at);
         let text = format!("n{} answered WAITJOB with {row}", call.node);
+        // A tenant's results may take twice its quota, and the generator's quota is less than half of one outcome.
+        let is_over_quota = |ack: &Call| {
+            self.policies.values(&job.queue, "tenant-max-bytes", ack.sent, self.settled(ack)).may_be_on()
+        };
         if let Some(ack) =
             self.retained_ack(job, call.sent, at).filter(|_| self.timeline.is_quiet(call.sent, at))
             && (state != Some("done")
-                || ack.option("RESULT").is_some_and(|result| row.text_at(3) != Some(result)))
+                || ack.option("RESULT").is_some_and(|result| {
+                    row.text_at(3) != Some(result) && !(row.text_at(3).is_none() && is_over_quota(ack))
+                }))
         {
             self.report("result-lost", at, &job.body, text.clone());
         }
