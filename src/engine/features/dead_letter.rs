@@ -18,8 +18,9 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
-use crate::types::extras::{self, DEAD_LETTER, DIED_IN, FIRST_RETRY, Pairs};
-use crate::types::{Derivation, EndReason, Millis, NodeIndex, NodeSet};
+use crate::types::extras::{self, DEAD_LETTER, DIED_IN, FIRST_RETRY, Pairs, TARGETS};
+use crate::types::value::Value as _;
+use crate::types::{Derivation, EndReason, Millis, NodeIndex, NodeSet, Span32};
 
 /// How long after an expiry a holder waits for the responsible one to queue the dead letter.
 const TAKEOVER: Millis = Millis(2000);
@@ -119,6 +120,13 @@ fn can_die(store: &Store, job: &Job) -> bool {
     !is_letter && queue.len() <= extras::MAX_DEAD_FROM_BYTES
 }
 
+/// The retry time that a redrive restores. That of a job for a topic only times the takeover of its fan-out.
+fn retry_for_workers(store: &Store, job: &Job) -> Span32 {
+    let targets = Pairs::new(store.jobs.extras(job).get(TARGETS).unwrap_or_default());
+    let retries = targets.filter_map(|(_, retry)| Span32::parse(&[retry]).ok());
+    retries.max_by_key(|retry| retry.millis()).unwrap_or(job.retry)
+}
+
 fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why: Death) -> Draft {
     let job = &store.jobs[index];
     let (policy, from) = (store.policy(job.queue), store.queues.name(job.queue));
@@ -143,8 +151,9 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     let mut extras = store.jobs.extras(job).for_another_job();
     extras.set(DEAD_LETTER, &metadata);
     extras.remove(DIED_IN);
-    if job.retry != policy.retry.unwrap_or_else(|| default_retry(policy.ttl.millis())) {
-        extras.set(FIRST_RETRY, &job.retry.millis().0.to_le_bytes());
+    let retry = retry_for_workers(store, job);
+    if retry != policy.retry.unwrap_or_else(|| default_retry(policy.ttl.millis())) {
+        extras.set(FIRST_RETRY, &retry.millis().0.to_le_bytes());
     }
     let id = successor_of(&job.id, Derivation::DeadLetter);
     tracing::debug!(job = %job.id, letter = %id, reason = why.word(), "a job became a dead letter");

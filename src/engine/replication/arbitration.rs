@@ -136,7 +136,7 @@ pub(crate) fn held_back_message(
             // Holders round a backoff down when they repeat it to each other.
             Phase::BackingOff => pause_left(job, store.rt.now).is_some_and(|left| left >= pause),
             // The sender was away, and repeats the backoff that preceded this delivery.
-            Phase::Leased => job.is_leased(store.rt.now + pause) && pause != HAND_OVER,
+            Phase::Leased => pause != HAND_OVER,
             _ => false,
         }
     {

@@ -237,7 +237,7 @@ impl Replicator {
         if missing == 0 || job.phase == Phase::Ended {
             return;
         }
-        if job.is_leased(store.rt.now) {
+        if job.is_leased(store.rt.now) && store.rt.now.since(job.ctime.millis()).0 < 2 * VERIFY_AFTER.0 {
             // It will probably be acknowledged before copies are worth their bytes.
             return self.verify_copies_later(store, index);
         }

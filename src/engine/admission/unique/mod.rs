@@ -151,7 +151,7 @@ pub(crate) struct Searches {
     unheard: NodeSet,
     /// The nodes that have answered on some link.
     met: NodeSet,
-    /// When this node or another may have restarted. It then forgot the IDs in use, from which those of live jobs may derive.
+    /// When a node may have restarted, or was removed. The IDs in use went with it, and those of live jobs may derive from them.
     last_restart: Option<UnixMillis>,
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
@@ -373,6 +373,7 @@ impl Searches {
     pub(crate) fn admission_hears(&mut self, store: &Store, event: &Lifecycle) {
         match *event {
             Lifecycle::NodeForgotten(node) => {
+                self.last_restart = Some(store.rt.now);
                 self.unheard.remove(node);
                 self.met.remove(node);
             }
