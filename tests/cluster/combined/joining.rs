@@ -99,3 +99,24 @@ fn a_job_that_a_cut_off_node_accepted_for_a_topic_fans_out_when_it_is_sent_to_a_
     assert_eq!(net.try_fetch(0, "FROM t"), None);
     assert_eq!(net.bodies("a"), ["x"]);
 }
+
+#[test]
+fn a_deletion_applies_to_values_that_are_yet_to_come() {
+    let cases = [
+        ("QCONF SET q max-length 5", "QCONF DEL q", "QCONF LIST", "max-length"),
+        ("QCONF SET q max-length 5", "QCONF DEL q max-length", "QCONF LIST", "max-length"),
+        ("QBIND t bound", "QUNBIND t bound", "QBINDINGS", "bound"),
+        ("CRON SET nightly EVERY 1d QUEUE q BODY x", "CRON DEL nightly", "CRON LIST", "nightly"),
+    ];
+    each(pairs(&ARRIVALS, &cases), |(arrival, (set, delete, list, word))| {
+        let (mut net, place) = newcomer(arrival, set);
+        assert!(net.say(0, list).contains(word));
+        // The later change wins, and clocks count milliseconds.
+        net.skip(Millis(1));
+        assert_eq!(net.say(place, delete), ":0");
+        net.run(Millis(5000));
+        for node in net.living() {
+            assert!(!net.say(node, list).contains(word), "node {node} still has it");
+        }
+    });
+}

@@ -27,35 +27,7 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             store.store_policies(out);
             Reply::Ok
         }
-        QConf::Del { queue, fields } => {
-            let mut known = store.queues.policies.fields_of(queue);
-            if fields.is_empty() {
-                // Else jobs that were purged could come back.
-                known.retain(|known| !is_of_purge(known));
-                // Else the users of a tenant could lift its limits.
-                known.retain(|known| {
-                    PolicyField::named(known).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
-                });
-                // QUNBIND does that.
-                known.retain(|known| !known.starts_with(BIND));
-            } else {
-                known.retain(|known| fields.iter().any(|field| field.name().as_bytes() == &**known));
-            }
-            let count = known.len() as i64;
-            if store.rt.is_joining && store.queues.policies.has_room_for(queue.len()) {
-                // The values may be yet to come.
-                let all = PolicyField::ALL.iter().filter(|field| {
-                    !PolicyField::OF_TENANTS.contains(field) && !is_of_purge(field.name().as_bytes())
-                });
-                let named: Vec<_> = if fields.is_empty() { all.collect() } else { fields.iter().collect() };
-                known.extend(named.into_iter().map(|field| field.name().as_bytes().into()));
-                known.sort();
-                known.dedup();
-            }
-            store.change_policy(queue, known.into_iter().map(|field| (field, None)).collect(), out);
-            store.store_policies(out);
-            Reply::Int(count)
-        }
+        QConf::Del { queue, fields } => delete(store, queue, &fields, out),
         QConf::Get { queue, fields } => {
             let fields = if fields.is_empty() { PolicyField::ALL } else { &fields };
             let found = store.queues.policies.explain(queue, fields);
@@ -76,6 +48,31 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             Reply::Words(rows.collect())
         }
     }
+}
+
+/// QCONF DEL: how many values this node had.
+fn delete(store: &mut Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
+    let is_deleted = |name: &[u8]| {
+        if !fields.is_empty() {
+            return fields.iter().any(|field| field.name().as_bytes() == name);
+        }
+        // Purged jobs must not come back, a tenant's users must not lift its limits, and bindings go by QUNBIND.
+        !is_of_purge(name)
+            && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
+            && !name.starts_with(BIND)
+    };
+    let mut names = store.queues.policies.fields_of(queue);
+    names.retain(|name| is_deleted(name));
+    let count = names.len() as i64;
+    if store.deletes_unknown_values(queue) {
+        let all = PolicyField::ALL.iter().map(|field| field.name().as_bytes());
+        names.extend(all.filter(|name| is_deleted(name)).map(Box::from));
+        names.sort();
+        names.dedup();
+    }
+    store.change_policy(queue, names.into_iter().map(|name| (name, None)).collect(), out);
+    store.store_policies(out);
+    Reply::Int(count)
 }
 
 /// PAUSE: replaces the queue's state, or just tells it.

@@ -45,7 +45,7 @@ impl Schedules {
             },
             CronRequest::Del { name } => {
                 let existed = schedules::known_schedule(store, name).is_some();
-                if existed {
+                if existed || store.deletes_unknown_values(name) {
                     let values = SCHEDULE_FIELDS.map(|field| (field.into(), None));
                     self.update_schedule(store, name, values.into(), out);
                     store.store_policies(out);

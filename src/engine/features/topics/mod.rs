@@ -27,9 +27,7 @@ pub(crate) fn topic(store: &mut Store, request: TopicRequest<'_>, out: &mut Effe
         }
         TopicRequest::Unbind { topic, queue } => {
             let is_bound = store.queues.policies.is_bound(topic, queue);
-            if is_bound
-                || (store.rt.is_joining && store.queues.policies.has_room_for(topic.len() + queue.len()))
-            {
+            if is_bound || store.deletes_unknown_values(topic) {
                 store.change_policy(topic, vec![(Binding::field_for(queue), None)], out);
                 store.store_policies(out);
             }

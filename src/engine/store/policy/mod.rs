@@ -124,6 +124,11 @@ impl Store {
         self.collect_deletions(out);
     }
 
+    /// Whether a deletion is recorded although this node lacks the value: it is joining, and may get the value yet.
+    pub(crate) fn deletes_unknown_values(&self, name: &[u8]) -> bool {
+        self.rt.is_joining && self.queues.policies.has_room_for(name.len())
+    }
+
     /// Queues that the name stands for do what they are told now.
     pub(crate) fn policy_changed(&mut self, name: &[u8]) {
         self.store_policies_soon();
