@@ -46,7 +46,7 @@ macro_rules! fields {
 
         impl Policy {
             /// The policy of a queue that was told nothing.
-            #[allow(deprecated)]
+            #[expect(deprecated, reason = "the released field needs a value")]
             pub const DEFAULT: Policy =
                 Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
         }
