@@ -114,9 +114,10 @@ impl Renewal {
         lease
     }
 
-    /// How many times a lease was renewed.
+    /// How many times a lease was renewed. Waits for a renewal that is under way.
     pub(super) fn renewed(&self) -> u64 {
-        self.shared.lock().renewed
+        let idle = self.shared.changed.wait_while(self.shared.lock(), |state| state.busy.is_some());
+        idle.unwrap_or_else(PoisonError::into_inner).renewed
     }
 }
 
