@@ -272,9 +272,13 @@ fn failing_queues_do_not_starve_another() -> Result<(), Error> {
         client.add_many(queue, &vec!["x"; count], &AddOptions::new())?;
     }
     let worker = Worker::new(config(&[&server]), ["bad0", "bad1", "good"]);
-    let running =
-        Running::start(worker, |job, _| if job.queue == b"good" { Ok(()) } else { Err("always".into()) });
-    wait_until("the good jobs are fetched", || client.queue_len("good").expect("QLEN") == 0);
+    let (ran, runs) = mpsc::channel();
+    let running = Running::start(worker, move |job, _| match &job.queue[..] {
+        b"good" => Ok(ran.send(())?),
+        _ => Err("always".into()),
+    });
+    // An empty queue is not enough: a worker that stops gives back a job that it has fetched and not started.
+    (0..20).for_each(|_| runs.recv_timeout(PATIENCE).expect("a good job runs"));
     assert_eq!(running.stop().done, 20);
     assert!(!client.get_jobs(&["bad0"], GetOptions::new())?.is_empty());
     Ok(())
