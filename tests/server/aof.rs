@@ -182,8 +182,11 @@ fn a_file_that_has_grown_is_rewritten_by_itself() {
     let server = start(dir.path(), "--auto-aof-rewrite-min-size 64kb");
     let mut client = server.connect();
     wait_until("it is rewritten", || {
-        let id = text(&client.run("ADDJOB q x 0"));
-        client.run(&format!("ACKJOB {id}"));
+        // What is added during a rewrite counts for the size after it, and a rewrite may take any time.
+        if info(&mut client, "aof_rewrite_in_progress") == "0" {
+            let id = text(&client.run("ADDJOB q x 0"));
+            client.run(&format!("ACKJOB {id}"));
+        }
         info(&mut client, "aof_last_rewrite_time_sec") != "-1"
     });
     assert!(info_number(&mut client, "aof_base_size") < 64 << 10);
@@ -445,22 +448,28 @@ fn while_the_file_is_loaded_clients_are_told_so() {
     client.send(&["SHUTDOWN"]);
     assert_eq!(server.wait(), Some(0));
     let port = free_port();
-    let mut child = Command::new(PROGRAM)
+    // The server writes its pid file after it listens and before it loads. A FIFO holds it there until the request is sent.
+    let pidfile = dir.path().join("pid");
+    assert!(Command::new("mkfifo").arg(&pidfile).status().expect("mkfifo runs").success());
+    let child = Command::new(PROGRAM)
         .args(words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes --logfile disque.log")))
+        .args(["--pidfile", "pid"])
         .current_dir(dir.path())
         .spawn()
         .expect("the server program was built");
+    let mut server = Server { port, child, dir: Scratch::new() };
     let connected = || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok();
     wait_until("it listens", connected);
     let mut client = Connection::open(port);
-    let first = client.run("QLEN q");
-    assert_eq!(first, error("LOADING Disque is loading the dataset in memory"));
+    client.send(&["QLEN", "q"]);
+    let _reader = fs::File::options().read(true).write(true).open(&pidfile).expect("it is there");
+    assert_eq!(client.reply(), error("LOADING Disque is loading the dataset in memory"));
     wait_until("all is loaded", || client.run("QLEN q") == Value::Int(100_000));
     assert_eq!(info(&mut client, "loading"), "0");
     let log = fs::read_to_string(dir.path().join("disque.log")).expect("it is text");
     assert!(log.contains("append-only file loaded: ") && log.contains(" with 100000 jobs, "), "{log}");
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    child.wait().expect("it is ours");
+    server.wait();
 }
 
 #[test]
@@ -545,7 +554,7 @@ fn has_answer(client: &Connection) -> bool {
 /// The job of one damaged record comes back from the node with the other copy, long before it is due anywhere.
 #[test]
 fn a_node_whose_file_is_damaged_gets_its_copies_from_the_others() {
-    let cluster = "--cluster-node-timeout 1000 --logfile disque.log";
+    let cluster = "--logfile disque.log";
     let (dir, other_dir) = (Scratch::new(), Scratch::new());
     let server = start(dir.path(), cluster);
     let other = start(other_dir.path(), cluster);
