@@ -3,14 +3,13 @@
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
-use std::time::Duration;
 
 use disque::bus::{FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, Notice};
 use disque::resp::Value;
 use disque::types::{JobId, NodeId, UnixMillis};
 
 use crate::support::{Connection, PATIENCE, Scratch, Server, free_port};
-use crate::tools::{alone, info, info_number, launch, rss_kib, run_to_end, wait_until, words};
+use crate::tools::{alone, info, info_number, launch, rss_kib, run_to_end, text, wait_until, words};
 
 /// A connection to the bus port of a server.
 struct Peer(TcpStream);
@@ -99,13 +98,9 @@ fn a_node_with_a_unix_socket_alone_has_no_bus() {
 #[test]
 fn a_bus_port_that_is_taken_is_named_with_a_remedy() {
     let dir = Scratch::new();
-    let taken = loop {
-        // Port 0 would be given one from a range of which the upper part has no bus port.
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("the loopback interface is up");
-        if listener.local_addr().expect("it is bound").port() > 10_000 {
-            break listener;
-        }
-    };
+    let taken = std::iter::repeat_with(free_port)
+        .find_map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port + 10_000)).ok())
+        .expect("there are free ports");
     let bus_port = taken.local_addr().expect("it is bound").port();
     let port = (bus_port - 10_000).to_string();
     let outcome = run_to_end(dir.path(), &["--port", &port, "--bind", "127.0.0.1"], b"");
@@ -248,20 +243,29 @@ fn a_node_that_floods_holds_up_neither_clients_nor_other_nodes() {
     }
     let received = |client: &mut Connection| info_number(client, "cluster_stats_messages_received");
     wait_until("the flood runs", || received(&mut client) > 10_000);
-    let before = received(&mut client);
     for _ in 0..100 {
         assert_eq!(client.run("PING"), Value::status("PONG"));
     }
     let mut other = Peer::connect(&server);
     other.send(&announce(8));
     assert!(other.is_closed(), "it was read, and found to be garbage");
-    // Between two answers each of the two brought its share at most.
-    let most = 2 * 2048 * 110 * 4;
-    let meanwhile = received(&mut client) - before;
-    assert!(
-        (1..most).contains(&meanwhile),
-        "{meanwhile} messages came while a client was answered 100 times"
-    );
+    // A turn runs 512 requests of a client, and in each turn each of the two brings its share at most. The requests are sent
+    // at once: what comes while this thread does not run must not count.
+    let requests = format!("INFO\r\n{}INFO\r\n", "PING\r\n".repeat(10 * 512));
+    let most = 2 * 2048 * 11 * 4;
+    let received_by = |reply: Value| {
+        let all = text(&reply);
+        let number = all.lines().find_map(|line| line.strip_prefix("cluster_stats_messages_received:"));
+        number.and_then(|number| number.parse::<u64>().ok()).expect("INFO tells")
+    };
+    wait_until("messages come while a client is answered", || {
+        client.send_raw(requests.as_bytes());
+        let before = received_by(client.reply());
+        (0..10 * 512).for_each(|_| assert_eq!(client.reply(), Value::status("PONG")));
+        let meanwhile = received_by(client.reply()) - before;
+        assert!(meanwhile < most, "{meanwhile} messages came while a client had 11 turns");
+        meanwhile > 0
+    });
     for flood in &floods {
         let _ = flood.0.shutdown(std::net::Shutdown::Both);
     }
@@ -292,10 +296,8 @@ fn at_the_limit_a_link_that_has_been_silent_for_long_makes_way() {
     let mut silent: Vec<Peer> = (0..256).map(|_| Peer::connect(&server)).collect();
     wait_until("all are in", || info(&mut client, "cluster_links_peer") == "256");
     wait_until("one makes way", || {
-        let mut new = Peer::connect(&server);
-        let _ = new.0.write_all(&frame());
-        new.0.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout can be set");
-        matches!(new.0.read(&mut [0; 1]), Err(error) if error.kind() == std::io::ErrorKind::WouldBlock)
+        let _ = Peer::connect(&server).0.write_all(&frame());
+        info_number(&mut client, "cluster_stats_messages_received") > 0
     });
     assert!(silent[0].is_closed(), "the one that was silent for longest");
 }
