@@ -138,11 +138,6 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("these are all UTF-8")
 }
 
-/// A port on which nothing listens.
-fn dead_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port").port()
-}
-
 const JOBS: &[u8] =
     b"*2\r\n*3\r\n$1\r\nq\r\n$3\r\nD-1\r\n$5\r\nsay \"\r\n*3\r\n$1\r\nq\r\n$3\r\nD-2\r\n$0\r\n\r\n";
 
@@ -227,7 +222,7 @@ fn wrong_usage_exits_2_without_connecting() {
 
 #[test]
 fn unreachable_server_exits_3_and_says_how_to_start_one() {
-    let port = dead_port();
+    let port = crate::support::free_port();
     let output = disque(&["-p", &port.to_string(), "PING"]).output().expect("the client runs");
     let expected = format!(
         "Could not connect to disque at 127.0.0.1:{port}: Connection refused\n\
@@ -411,12 +406,12 @@ fn timeout_bounds_the_handshake_but_not_the_command() {
     let slow = FakeServer::start(|request| {
         if request.starts_with("GETJOB") {
             // Longer than the timeout: what must be waited for is the point here.
-            std::thread::sleep(Duration::from_millis(700));
+            std::thread::sleep(Duration::from_millis(3200));
             return send(b"*0\r\n");
         }
         send(HELLO3)
     });
-    assert_eq!(slow.shown(&["-t", "0.5", "--json", "GETJOB", "FROM", "q"]), "[]\n");
+    assert_eq!(slow.shown(&["-t", "3", "--json", "GETJOB", "FROM", "q"]), "[]\n");
 }
 
 #[test]

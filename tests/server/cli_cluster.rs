@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Output, Stdio};
 
 use crate::budget::is_full;
-use crate::support::Server;
+use crate::support::{PATIENCE, Server};
 use crate::tools::wait_until;
 use disque::resp::Value;
 
@@ -319,25 +319,31 @@ fn split_takes_two_clusters_apart_that_met_and_loses_no_job() {
     created(first);
     created(second);
     assert_eq!(first[0].connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", second[0].port)), Value::ok());
-    wait_until("the clusters are one", || servers.iter().all(|server| members(server) == 2 * each));
+    wait_until("the clusters are one", || {
+        let mut tables = servers.iter().map(|server| text(server, "CLUSTER NODES"));
+        tables.all(|table| table.lines().count() == 2 * each && !table.contains("handshake"))
+    });
+    let (confirmed, confirmations) = std::sync::mpsc::channel();
     let producers_go_on = std::sync::atomic::AtomicBool::new(true);
     let added = std::thread::scope(|scope| {
         let produce = |server| {
-            let go_on = &producers_go_on;
+            let (go_on, confirmed) = (&producers_go_on, &confirmed);
             scope.spawn(move || {
                 let (mut connection, mut added) = (Server::connect(server), 0);
                 while go_on.load(std::sync::atomic::Ordering::Relaxed) {
                     // While the sides part, a job may find too few nodes for its copies.
-                    added += usize::from(matches!(
-                        connection.run("ADDJOB queue body 1000 REPLICATE 2"),
-                        Value::Status(_)
-                    ));
+                    if matches!(connection.run("ADDJOB queue body 1000 REPLICATE 2"), Value::Status(_)) {
+                        added += 1;
+                        let _ = confirmed.send(());
+                    }
                     std::thread::sleep(std::time::Duration::from_millis(2));
                 }
                 added
             })
         };
         let producers = [produce(&first[0]), produce(&second[0])];
+        // A panic here would leave the producers running. That they have added jobs is asserted below.
+        let _ = confirmations.recv_timeout(PATIENCE);
         let side: Vec<_> = first.iter().map(address).collect();
         let words: Vec<_> = ["split"].into_iter().chain(side.iter().map(String::as_str)).collect();
         let (code, output) = cluster(&words);
@@ -351,17 +357,21 @@ fn split_takes_two_clusters_apart_that_met_and_loses_no_job() {
     });
     assert!(servers.iter().all(|server| members(server) == each));
     let mut ids = std::collections::BTreeSet::new();
-    for server in [&first[1], &second[1]] {
-        let mut worker = server.connect();
-        while let Value::Array(jobs) = worker.run("GETJOB TIMEOUT 1000 COUNT 100 FROM queue") {
-            for job in jobs {
-                let Value::Array(fields) = job else { panic!("a job is an array") };
-                let Value::Bulk(id) = &fields[1] else { panic!("an ID is text") };
-                worker.run(&format!("ACKJOB {}", String::from_utf8_lossy(id)));
-                ids.insert(id.clone());
+    let added: usize = added.iter().sum();
+    assert!(added > 0);
+    // A second without a job does not mean that none is left.
+    wait_until(&format!("all {added} jobs are delivered"), || {
+        for server in [&first[1], &second[1]] {
+            let mut worker = server.connect();
+            while let Value::Array(jobs) = worker.run("GETJOB TIMEOUT 1000 COUNT 100 FROM queue") {
+                for job in jobs {
+                    let Value::Array(fields) = job else { panic!("a job is an array") };
+                    let Value::Bulk(id) = &fields[1] else { panic!("an ID is text") };
+                    worker.run(&format!("ACKJOB {}", String::from_utf8_lossy(id)));
+                    ids.insert(id.clone());
+                }
             }
         }
-    }
-    let added: usize = added.iter().sum();
-    assert!(added > 0 && ids.len() >= added, "{} jobs delivered of {added}", ids.len());
+        ids.len() >= added
+    });
 }
