@@ -277,7 +277,12 @@ fn a_worker_renews_the_lease_of_a_job_that_takes_long() {
                 let left = fields.number("next-requeue-within").expect("a time");
                 rises += i32::from(left > last);
                 last = left;
-                rises == 3
+                // It also rises when the lease ends because this process did not run.
+                let stats = watcher.command(&["INFO", "commandstats"]).expect("INFO");
+                let stats = String::from_utf8_lossy(stats.bytes().expect("text"));
+                let calls =
+                    stats.split_once("cmdstat_working:calls=").and_then(|(_, rest)| rest.split(',').next());
+                rises >= 3 && calls.is_some_and(|calls| calls.parse::<u64>().expect("a number") >= 3)
             },
             "WORKING is said again and again",
         );

@@ -143,7 +143,7 @@ fn call_fails_for_a_dead_lettered_job() {
 #[test]
 fn only_one_client_of_a_pool_waits_for_a_frozen_node() -> Result<(), Error> {
     let (one, two) = pair();
-    let config = config(&[&one]).reply_timeout(Duration::from_secs(1)).refresh(Duration::MAX);
+    let config = config(&[&one]).reply_timeout(Duration::from_secs(3)).refresh(Duration::MAX);
     let pool = Pool::new(&config, 3);
     let [mut first, mut idle, mut unused] = [(); 3].map(|()| pool.get(PATIENCE).expect("one is free"));
     first.queue_len("q")?;

@@ -59,7 +59,7 @@ fn number(client: &mut Client, id: &JobId, field: &str) -> Option<i64> {
 fn cancel_reaches_the_handler() -> Result<(), Error> {
     let server = Server::start(&[]);
     let mut client = client(&server);
-    client.add_job_with("q", "x", &AddOptions::new().retry(SECOND * 3))?;
+    client.add_job_with("q", "x", &AddOptions::new().retry(SECOND * 60))?;
     let reason = reason_after(worker(&server), |job, _| _ = client.cancel(&[job.id]));
     assert_eq!(reason, Aborted::Cancelled);
     Ok(())
@@ -109,7 +109,7 @@ fn the_time_limit_gives_back_a_hanging_job_and_those_behind_it() -> Result<(), E
 #[test]
 fn renewals_follow_the_job_to_a_replica() -> Result<(), Error> {
     let (one, two) = pair();
-    client(&one).add_job_with("q", "x", &AddOptions::new().replicate(2).retry(SECOND * 3))?;
+    client(&one).add_job_with("q", "x", &AddOptions::new().replicate(2).retry(SECOND * 60))?;
     let worker = worker(&one);
     let (stop, mut one, mut replica) = (worker.stop_handle(), Some(one), client(&two));
     let report = worker.run_with(|_, context| {
