@@ -262,7 +262,8 @@ fn a_pause_holds_requests_back_and_then_runs_them_all() {
     for _ in 0..1000 {
         assert!(matches!(client.reply(), Value::Status(_)));
     }
-    assert!(begin.elapsed() >= Duration::from_millis(300));
+    // The server counts whole milliseconds, and may correct its clock by half of one.
+    assert!(begin.elapsed() >= Duration::from_millis(298));
     assert_eq!(new.reply(), Value::Int(0));
     assert_eq!(half_closed.rest(), b":0\r\n:0\r\n");
     assert_eq!(client.run("QLEN q"), Value::Int(1000));
@@ -321,11 +322,12 @@ fn the_skipped_reply_may_be_one_that_is_waited_for() {
 
 #[test]
 fn idle_clients_are_closed_and_waiting_ones_are_not() {
-    let server = Server::start(&["--timeout", "1"]);
+    let server = Server::start(&[]);
     let (mut idle, mut waiting) = (server.connect(), server.connect());
-    idle.run("PING");
     waiting.send(&["GETJOB", "FROM", "q"]);
+    wait_blocked(&mut idle, 1);
     let begin = Instant::now();
+    assert_eq!(idle.run("CONFIG SET timeout 1"), Value::ok());
     assert_eq!(idle.rest(), b"");
     println!("timeout of 1 s: closed after {:?}", begin.elapsed());
     assert!(begin.elapsed() >= Duration::from_secs(1));
