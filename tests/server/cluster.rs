@@ -20,8 +20,9 @@ struct Node {
     id: String,
 }
 
-/// Settings that all nodes of these tests have: failures are found in a second or two.
-const COMMON: &str = "--bind 127.0.0.1 --cluster-node-timeout 1000 --logfile log --loglevel verbose";
+/// Settings that all nodes of these tests have. With a short node timeout, a busy machine would end handshakes and make
+/// nodes refuse jobs.
+const COMMON: &str = "--bind 127.0.0.1 --logfile log --loglevel verbose";
 
 impl Node {
     fn start(more: &str) -> Node {
@@ -51,7 +52,7 @@ impl Node {
 
     /// Starts it again, on another port.
     fn come_back(&mut self) {
-        self.server = run(self.dir.path(), "");
+        self.server = run(self.dir.path(), "--cluster-node-timeout 1000");
         assert_eq!(text(&self.run("CLUSTER MYID")), self.id, "it is still the same node");
     }
 
@@ -92,6 +93,14 @@ fn cluster(size: usize, more: &str) -> Vec<Node> {
     }
     wait_until_joined(&nodes);
     nodes
+}
+
+/// Kills one node, and has the others find that out in a second or two.
+fn fail(nodes: &mut [Node], which: usize) {
+    nodes[which].kill();
+    for other in nodes.iter().filter(|other| other.id != nodes[which].id) {
+        assert_eq!(other.run("CONFIG SET cluster-node-timeout 1000"), Value::ok());
+    }
 }
 
 fn wait_until_forgotten(nodes: &[Node]) {
@@ -187,6 +196,8 @@ fn nodes_that_are_known_by_another_address_are_quiet() {
 fn nodes_join_by_seeds_of_which_one_is_a_name_and_one_themselves() {
     let first = Node::start("--cluster-seeds 127.0.0.1:PORT");
     let seeds = format!("--cluster-seeds localhost:{} 127.0.0.1:PORT nowhere.invalid:7711", first.port());
+    // The name may also stand for ::1, where nobody answers. That handshake counts as a node until it times out.
+    let seeds = format!("--cluster-node-timeout 1000 {seeds}");
     let nodes = [first, Node::start(&seeds), Node::start(&seeds)];
     wait_until_joined(&nodes);
     wait_until("what cannot be found is said", || {
@@ -199,8 +210,10 @@ fn nodes_join_by_seeds_of_which_one_is_a_name_and_one_themselves() {
 fn a_node_that_was_killed_is_found_again_at_another_port() {
     let mut nodes = cluster(3, "");
     let old_port = nodes[1].port();
-    nodes[1].kill();
-    wait_until("it is missed", || !nodes[0].reaches(2) && !nodes[2].reaches(2));
+    fail(&mut nodes, 1);
+    for node in [&nodes[0], &nodes[2]] {
+        wait_until("it is missed", || node.line_about(&nodes[1]).is_some_and(|line| line.contains("fail")));
+    }
     nodes[1].come_back();
     assert_ne!(nodes[1].port(), old_port);
     wait_until_joined(&nodes);
@@ -288,7 +301,7 @@ fn a_job_outlives_the_node_that_took_it() {
         let added = client.run(&format!("ADDJOB q job-{number} 5000 REPLICATE 3 RETRY 1"));
         assert!(matches!(added, Value::Status(_)), "{added:?}");
     }
-    nodes[0].kill();
+    fail(&mut nodes, 0);
     let mut worker = nodes[1].connect();
     let mut seen = std::collections::BTreeSet::new();
     while seen.len() < 20 {
@@ -422,7 +435,10 @@ fn nodes_that_are_restarted_at_other_addresses_find_each_other() {
             ips.iter().all(|ip| {
                 let table = nodes_at(ip, port);
                 let connected = table.lines().filter(|line| line.ends_with(" connected"));
-                connected.count() == 3 && ips.iter().all(|ip| table.contains(&format!("{ip}:{port} ")))
+                // A handshake is shown as connected too, but is not stored.
+                connected.count() == 3
+                    && !table.contains("handshake")
+                    && ips.iter().all(|ip| table.contains(&format!("{ip}:{port} ")))
             })
         });
         nodes
