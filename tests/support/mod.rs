@@ -2,13 +2,14 @@
 #![allow(dead_code, reason = "each test program uses its part")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use disque::resp::{self, Reply, Value};
+use socket2::SockRef;
 
 /// How long a test waits for what must come; only failing tests wait this long.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -121,7 +122,10 @@ pub fn free_port() -> u16 {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 12_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let is_free = |port: u32| TcpListener::bind((Ipv4Addr::LOCALHOST, port as u16)).is_ok();
+    // A child that another thread is just starting has a copy of the socket, which would go on listening after the drop.
+    let stop_listening = |probe: TcpListener| drop(SockRef::from(&probe).shutdown(Shutdown::Both));
+    let is_free =
+        |port: u32| TcpListener::bind((Ipv4Addr::LOCALHOST, port as u16)).map(stop_listening).is_ok();
     loop {
         // Each process begins elsewhere.
         let number = std::process::id().wrapping_mul(7919).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
