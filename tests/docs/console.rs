@@ -5,13 +5,12 @@
 //! than on the page; numbers of four digits and more, IDs and the width of blanks may differ. An ID in a command stands for the
 //! one that the same earlier command shows in this run. A line `<!-- new session -->` starts another session on the page.
 
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::examples;
 use crate::pages::{self, Block, Exchange, Piece};
-use crate::support::{Scratch, Server};
+use crate::support::{Scratch, Server, free_port};
 
 const PROMPT: &str = "$ ";
 /// Ends the output of a command.
@@ -156,28 +155,35 @@ fn run(dir: &Path, first: u16, has_server: bool, commands: &[String]) -> String 
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The first of some ports that nobody listens on, nor on those 10000 above. All lie below those that the system gives
-/// to outgoing connections, since a node that was ended wants its port back.
+/// The first of some free ports in a row, which no other test of this program is given.
 fn free_ports() -> u16 {
-    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-    let offset = std::process::id() % 1_000;
-    for n in 0..1_000 {
-        let first = 12_000 + PORTS * ((offset + n) % 1_000) as u16;
-        if (first..first + PORTS).all(|port| is_free(port) && is_free(port + 10_000)) {
+    loop {
+        let first = free_port();
+        if (1..PORTS).all(|n| free_port() == first + n) {
             return first;
         }
     }
-    panic!("no {PORTS} ports are free");
 }
 
 fn ports_of_run(text: &str, first: u16) -> String {
-    let ports = (0..PORTS).rev();
-    ports.fold(text.to_owned(), |text, n| text.replace(&(7711 + n).to_string(), &(first + n).to_string()))
+    renumbered(text, 7711, first)
 }
 
 fn ports_of_page(text: &str, first: u16) -> String {
-    let ports = (0..PORTS).rev();
-    ports.fold(text.to_owned(), |text, n| text.replace(&(first + n).to_string(), &(7711 + n).to_string()))
+    renumbered(text, first, 7711)
+}
+
+/// Replaces the ports from one on by those from another on. Only whole words: an ID may contain the same digits.
+fn renumbered(text: &str, from: u16, to: u16) -> String {
+    let ends_word = |c: char| !c.is_ascii_alphanumeric();
+    let renumber = |piece: &str| {
+        let word = piece.trim_end_matches(ends_word);
+        match (0..PORTS).find(|n| word == (from + n).to_string()) {
+            Some(n) => format!("{}{}", to + n, &piece[word.len()..]),
+            None => piece.to_owned(),
+        }
+    };
+    text.split_inclusive(ends_word).map(renumber).collect()
 }
 
 /// A line without what differs from run to run.
