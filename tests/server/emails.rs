@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use disque::resp::Value;
 
 use crate::support::{Connection, Server};
-use crate::tools::{alone, text};
+use crate::tools::{alone, info_number, text};
 
 const EMAILS: usize = 1000;
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/emails.py");
@@ -74,16 +74,18 @@ fn length(client: &mut Connection, queue: &str) -> i64 {
     }
 }
 
-/// Has the workers go on until so many e-mails are sent and so many were given up. How long it took.
+/// Has the workers go on until so many e-mails are sent and so many were given up, and no other job is left: a worker
+/// notes an e-mail before it acknowledges it. How long it took.
 fn until(workers: &mut Workers<'_>, client: &mut Connection, sent: usize, given_up: i64) -> Duration {
     let begin = Instant::now();
     loop {
         workers.supervise();
         let state = (numbers_in(workers.done).len(), length(client, "emails.dead"));
-        if state == (sent, given_up) {
+        let left = info_number(client, "registered_jobs");
+        if state == (sent, given_up) && left == given_up as u64 {
             return begin.elapsed();
         }
-        assert!(begin.elapsed() < PATIENCE, "sent, given up: {state:?}");
+        assert!(begin.elapsed() < PATIENCE, "sent, given up: {state:?}; {left} jobs are left");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
