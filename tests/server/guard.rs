@@ -55,7 +55,8 @@ fn passwords_cannot_be_guessed_by_the_pipeline() {
     let refused = error("WRONGPASS invalid username-password pair or user is disabled.");
     assert_eq!(client.reply(), refused);
     assert_eq!(client.reply(), Value::ok(), "the right one at last");
-    let least = Duration::from_millis(250) * (GUESSES as u32 + 1);
+    // The server's clock counts whole milliseconds.
+    let least = Duration::from_millis(250) * (GUESSES as u32 + 1) - Duration::from_millis(2);
     assert!(begin.elapsed() >= least, "each guess costs a quarter of a second: {:?}", begin.elapsed());
     // Others do not wait for guessers, nor does one that guessed and left.
     let (mut guesser, mut other) = (server.connect(), server.connect());

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use disque::resp::Value;
 
+use crate::memory_relief::pipeline;
 use crate::support::{Connection, Server, request};
 use crate::tools::{bodies, error, info_number, text, wait_until};
 
@@ -22,8 +23,8 @@ fn timers_fire_when_they_are_due() {
     let span = Duration::from_millis(250);
 
     client.run("ADDJOB q x 0 RETRY 250ms");
-    assert_eq!(bodies(&client.run("GETJOB FROM q")), ["x"]);
     let begin = Instant::now();
+    assert_eq!(bodies(&client.run("GETJOB FROM q")), ["x"]);
     assert_eq!(bodies(&client.run("GETJOB FROM q")), ["x"], "nobody acknowledged it");
     lateness("RETRY 250ms", begin, span);
 
@@ -36,8 +37,8 @@ fn timers_fire_when_they_are_due() {
     assert_eq!(client.run("GETJOB TIMEOUT 250 FROM nowhere"), Value::NullArray);
     lateness("GETJOB TIMEOUT 250", begin, span);
 
-    client.run("ADDJOB gone x 0 TTL 250ms");
     let begin = Instant::now();
+    client.run("ADDJOB gone x 0 TTL 250ms");
     wait_until("it has expired", || client.run("QLEN gone") == Value::Int(0));
     lateness("TTL 250ms", begin, span);
 }
@@ -46,10 +47,16 @@ fn timers_fire_when_they_are_due() {
 fn delayed_jobs_come_in_the_order_in_which_they_are_due() {
     let server = Server::start(&[]);
     let mut client = server.connect();
-    for delay in [300, 100, 200, 0, 150] {
-        client.run(&format!("ADDJOB q {delay} 0 DELAY {delay}ms"));
+    // In one piece, so that all delays count from the same moment. The first job must hold up no other.
+    let delays = [3_600_000, 300, 100, 200, 0, 150];
+    pipeline(&mut client, delays.map(|delay| format!("ADDJOB q {delay} 0 DELAY {delay}ms")));
+    let mut order = Vec::new();
+    while order.len() < 5 {
+        // After a stall several are due, and those stand in the queue in the order of their creation.
+        let mut due = bodies(&client.run("GETJOB COUNT 9 FROM q"));
+        due.sort();
+        order.extend(due);
     }
-    let order: Vec<String> = (0..5).flat_map(|_| bodies(&client.run("GETJOB FROM q"))).collect();
     assert_eq!(order, ["0", "100", "150", "200", "300"]);
 }
 
