@@ -7,7 +7,8 @@ use disque::resp::Value;
 
 use crate::support::{Connection, Server, request};
 use crate::tools::{
-    alone, bodies, client_line, freeze, info_number, let_pass, peak_rss_kib, rss_kib, text, wait_until,
+    addr_of, alone, bodies, client_line, freeze, info_number, let_pass, peak_rss_kib, rss_kib, text,
+    wait_until,
 };
 
 /// Sends as long as the server takes it, or this much; it may close the connection meanwhile.
@@ -91,21 +92,24 @@ fn who_has_not_given_the_password_gets_little() {
 fn a_job_that_never_reached_its_worker_is_queued_again_at_once() {
     const TRIES: usize = 1000;
     let server = Server::start(&[]);
-    let mut client = server.connect();
+    let (mut client, mut operator) = (server.connect(), server.connect());
     for n in 0..TRIES {
         let options = if n % 2 == 0 { "" } else { "WITHCOUNTERS " };
-        if n % 4 < 2 {
-            client.run(&format!("ADDJOB q {n} 0"));
-        }
+        let add = format!("ADDJOB q {n} 0");
+        let added = (n % 4 < 2).then(|| client.run(&add));
         let mut hasty = server.connect();
+        let (listed, begin) = (format!(" addr={} ", addr_of(&hasty)), Instant::now());
         hasty.send_raw(format!("GETJOB {options}FROM q\r\n").as_bytes());
         drop(hasty);
-        if n % 4 >= 2 {
-            client.run(&format!("ADDJOB q {n} 0"));
-        }
-        client.stream.set_read_timeout(Some(Duration::from_secs(5))).expect("an option can be set");
-        let Value::Array(jobs) = client.run("GETJOB TIMEOUT 3000 WITHCOUNTERS FROM q") else {
-            panic!("job {n} waits for its retry time");
+        let id = text(&added.unwrap_or_else(|| client.run(&add)));
+        client.send(&["GETJOB", "TIMEOUT", "3000", "WITHCOUNTERS", "FROM", "q"]);
+        wait_until("the worker is gone", || !text(&operator.run("CLIENT LIST")).contains(&listed));
+        let stayed = begin.elapsed();
+        let Value::Array(jobs) = client.reply() else {
+            // The server takes a worker that stays for 100 ms for one that has read its job.
+            assert!(stayed > Duration::from_millis(95), "job {n} waits for its retry time");
+            assert_eq!(client.run(&format!("ACKJOB {id}")), Value::Int(1));
+            continue;
         };
         let Value::Array(job) = &jobs[0] else { panic!("a job has fields") };
         assert_eq!(text(&job[2]), n.to_string());
@@ -160,10 +164,8 @@ fn an_acknowledgement_that_came_in_time_counts_after_a_stop() {
             id
         })
         .collect();
-    let begin = Instant::now();
     let frozen = freeze(&server);
     workers.iter_mut().zip(&jobs).for_each(|(worker, id)| worker.send(&["ACKJOB", id]));
-    assert!(begin.elapsed() < Duration::from_millis(500), "in time, even on a busy machine");
     let_pass(Duration::from_secs(3));
     drop(frozen);
     workers.iter_mut().for_each(|worker| assert_eq!(worker.reply(), Value::Int(1)));

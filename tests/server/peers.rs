@@ -2,7 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use disque::resp::Value;
 use socket2::SockRef;
@@ -15,6 +15,11 @@ use crate::tools::{
 /// Ends the connection with a reset instead of a regular close.
 fn reset(connection: Connection) {
     SockRef::from(&connection.stream).set_linger(Some(Duration::ZERO)).expect("an option can be set");
+}
+
+/// Closes the connection now. A drop alone does not while a child that another test is starting has a copy of the socket.
+fn vanish(connection: Connection) {
+    connection.stream.shutdown(Shutdown::Both).expect("it is connected");
 }
 
 fn half_close(connection: &Connection) {
@@ -88,7 +93,7 @@ fn a_client_that_vanishes_in_the_turn_of_the_job_does_not_get_it() {
     wait_blocked(&mut other, 1);
     let frozen = freeze(&server);
     other.send(&["ADDJOB", "q", "x", "0", "RETRY", "0"]);
-    drop(client);
+    vanish(client);
     drop(frozen);
     other.reply();
     assert_eq!(other.run("QLEN q"), Value::Int(1));
@@ -101,10 +106,11 @@ fn a_client_that_vanishes_before_a_timer_is_run_does_not_get_its_job() {
     let mut client = server.connect();
     client.send(&["GETJOB", "FROM", "q"]);
     wait_blocked(&mut other, 1);
-    other.run("ADDJOB q x 0 RETRY 0 DELAY 1s");
+    // The server must be stopped before the delay is over.
+    other.run("ADDJOB q x 0 RETRY 0 DELAY 3s");
     let frozen = freeze(&server);
-    drop(client);
-    let_pass(Duration::from_millis(1050));
+    vanish(client);
+    let_pass(Duration::from_millis(3050));
     drop(frozen);
     // After such a pause the server takes in what has arrived before it runs its timers, so the first answers may come
     // before the job's time. A job that went to the client that vanished would never be in the queue again (RETRY 0).
@@ -200,22 +206,22 @@ fn a_client_that_does_not_read_for_long_is_closed_at_the_soft_limit() {
     let mut other = server.connect();
     add_mebibytes(&mut other, "q", 20);
     let mut client = server.connect();
+    let begin = Instant::now();
     client.send(&["QPEEK", "q", "20"]);
-    wait_until("the reply is made", || {
-        client_line(&mut other, &client).is_some_and(|line| !line.contains(" omem=0 "))
-    });
+    assert_eq!(client.stream.peek(&mut [0]).ok(), Some(1), "the reply begins");
     wait_until("it is closed", || client_line(&mut other, &client).is_none());
+    assert!(begin.elapsed() > Duration::from_millis(990), "not before its second is over");
     assert!(client.rest().len() < 20 << 20);
 }
 
 #[test]
 fn the_time_over_the_soft_limit_starts_anew_when_all_was_read() {
-    let server = Server::start(&["--client-output-buffer-limit", "normal", "0", "1", "1"]);
+    let server = Server::start(&["--client-output-buffer-limit", "normal", "0", "1", "3"]);
     let mut client = server.connect();
     add_mebibytes(&mut client, "q", 8);
     let all = client.run("QPEEK q 8");
-    // Two seconds of the server's time later the limit is passed for the second time, for the first moment.
-    client.run("DEBUG SLEEP 2.1");
+    // Three seconds of the server's time later the limit is passed for the second time, for the first moment.
+    client.run("DEBUG SLEEP 3.1");
     assert!(client.run("QPEEK q 8") == all);
 }
 
