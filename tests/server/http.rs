@@ -63,6 +63,16 @@ impl Http {
         self.get_with(path, "")
     }
 
+    /// The first answer that covers the whole cluster: a node that takes more than a second is left out as silent.
+    pub fn get_from_all(&self, path: &str, fields: &str) -> serde_json::Value {
+        let mut told = serde_json::Value::Null;
+        wait_until("no node is silent", || {
+            told = self.get_with(path, fields).json();
+            told["silent"] == 0
+        });
+        told
+    }
+
     pub fn post(&self, path: &str, fields: &str, body: &str) -> Answer {
         let length = body.len();
         let request = format!(
@@ -222,12 +232,14 @@ fn the_page_is_off_unless_it_is_turned_on() {
 
 #[test]
 fn the_page_is_told_of_queues_and_jobs_as_data() {
-    let http = Http::start(&["--http-page", "yes"]);
+    let http = Http::start(&[]);
     let mut connection = http.server.connect();
     connection.send(&["ADDJOB", "<b>", "<script>alert(1)</script>", "0"]);
     let id = text(&connection.reply());
     connection.send(&[b"ADDJOB".as_slice(), b"raw\xff", b"\x00\xfe", b"0"]);
     connection.reply();
+    // Not before: the page samples the queues by itself, and answers from its last sample for a while.
+    connection.run("CONFIG SET http-page yes");
     let overview = http.get("/api/overview").json();
     assert_eq!((&overview["jobs"]["queued"], &overview["queues"]), (&2.into(), &2.into()));
     let queues = http.get("/api/queues?sort=name").json();
@@ -294,10 +306,13 @@ fn the_page_of_one_node_shows_all() {
         let told = http.get("/api/queues").json();
         told["nodes"] == 3 && told["totals"]["waiting"] == 2 && told["totals"]["delayed"] == 2
     });
-    let late = http.get("/api/jobs?state=delayed&find=LATE").json();
+    let late = http.get_from_all("/api/jobs?state=delayed&find=LATE", "");
     assert_eq!((&late["matches"], &late["nodes"], &late["silent"]), (&2.into(), &3.into(), &0.into()));
     let id = late["jobs"][0]["id"].as_str().expect("an ID").replace('+', "%2B");
-    assert_eq!(http.get(&format!("/api/job?id={id}")).json()["job"]["state"], "delayed");
+    wait_until("its node answers in time", || {
+        let shown = http.get(&format!("/api/job?id={id}"));
+        shown.code == 200 && shown.json()["job"]["state"] == "delayed"
+    });
 }
 
 const OWN: &str = "X-Disque-Action: pause\r\nContent-Type: application/json\r\n";
@@ -396,7 +411,7 @@ fn what_is_no_request_is_answered_and_closed() {
 #[test]
 fn a_scrape_of_many_queues_holds_nobody_up() {
     let _alone = alone();
-    let http = Http::start(&["--http-metrics-queues", "100000", "--http-page", "yes"]);
+    let http = Http::start(&["--http-metrics-queues", "100000"]);
     let mut connection = http.server.connect();
     const QUEUES: usize = 10_000;
     for batch in 0..QUEUES / 500 {
@@ -423,6 +438,8 @@ fn a_scrape_of_many_queues_holds_nobody_up() {
         Duration::from_secs_f64(spent),
         Duration::from_secs_f64(longest),
     );
+    // Not before the queues are there: the page would answer from a sample of some of them.
+    connection.run("CONFIG SET http-page yes");
     let queues = http.get("/api/queues?sort=jobs&limit=50").json();
     assert_eq!((&queues["total"], queues["queues"].as_array().map(Vec::len)), (&QUEUES.into(), Some(50)));
 }

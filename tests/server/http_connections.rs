@@ -131,10 +131,11 @@ fn a_connection_outlives_its_session() {
     let http = start(&["--timeout", "1"]);
     let mut client = Client::open(&http);
     assert_eq!(client.get("/ping").code, 200);
-    let mut operator = http.server.connect();
-    wait_until("the session times out", || info_number(&mut operator, "connected_clients") == 1);
+    // The operator connects when the timeout is off, or it could be closed as well.
+    wait_until("the session times out", || http.metric("disque_clients_connected") == 0.0);
+    assert_eq!(client.get("/config/set/timeout/0").json()["result"], "OK");
     let id = client.get("/client/id").json()["result"].clone();
-    operator.run("CONFIG SET timeout 0");
+    let mut operator = http.server.connect();
     assert_eq!(operator.run(&format!("CLIENT KILL ID {id}")), Value::Int(1));
     wait_until("the session is closed", || info_number(&mut operator, "connected_clients") == 1);
     assert_eq!(client.get("/ping").code, 200);
@@ -186,7 +187,8 @@ fn a_body_with_a_doubtful_length_runs_nothing() {
         let mut client = Client::open(&http);
         client.start_post("/addjob/q?0", headers);
         client.send(body);
-        client.0.get_ref().shutdown(Shutdown::Write).expect("it is connected");
+        // The server may have refused the head and closed already.
+        let _ = client.0.get_ref().shutdown(Shutdown::Write);
         assert_eq!(client.response().code, 400, "{headers}");
     }
     assert_eq!(http.server.connect().run("QLEN q"), Value::Int(0));

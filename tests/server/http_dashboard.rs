@@ -89,9 +89,12 @@ fn one_node_shows_the_memory_and_the_workers_of_all() {
     let (http, mut operator) = start();
     let remote = Server::start(&["--maxmemory", "7mb", "--http-page", "yes"]);
     operator.run(&format!("CLUSTER MEET 127.0.0.1 {}", remote.port));
-    let nodes = || http.get("/api/nodes").json()["nodes"].clone();
-    wait_until("both report", || nodes().as_array().is_some_and(|nodes| nodes.len() == 2));
-    let memory = column(&nodes(), "memory");
+    let mut nodes = Value::Null;
+    wait_until("both report", || {
+        nodes = http.get("/api/nodes").json()["nodes"].take();
+        nodes.as_array().is_some_and(|nodes| nodes.len() == 2)
+    });
+    let memory = column(&nodes, "memory");
     assert!(column(&memory, "max").as_array().expect("a list").contains(&json!(7 << 20)), "{memory}");
 
     let (mut busy, mut idle) = (remote.connect(), http.server.connect());
@@ -101,7 +104,7 @@ fn one_node_shows_the_memory_and_the_workers_of_all() {
     idle.send(&["GETJOB", "FROM", "other.idle"]);
     wait_blocked(&mut operator, 1);
     let workers =
-        |query: &str, user| http.get_with(&format!("/api/workers{query}"), user).json()["workers"].clone();
+        |query: &str, user| http.get_from_all(&format!("/api/workers{query}"), user)["workers"].clone();
     wait_until("both are listed", || workers("", "").as_array().is_some_and(|workers| workers.len() == 2));
     assert_eq!(column(&workers("?queue=other.idle", ""), "waiting"), json!([true]));
     let own = workers("", TENANT);
