@@ -70,7 +70,7 @@ fn jobs_leave_no_lines_in_the_log_above_debug() {
     client.run("PING");
     let before = lines();
     for _ in 0..50 {
-        let id = text(&client.run("ADDJOB q x 0 RETRY 50ms TTL 2s"));
+        let id = text(&client.run("ADDJOB q x 0 RETRY 50ms TTL 1h"));
         client.run("GETJOB FROM q");
         client.run(&format!("NACK {id}"));
         client.run(&format!("WORKING {id}"));

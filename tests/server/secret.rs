@@ -13,9 +13,7 @@ const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "fedcba9876543210fedcba9876543210";
 
 fn node(dir: &Scratch, more: &str) -> Server {
-    launch(dir.path(), |port| {
-        words(&format!("--bind 127.0.0.1 --cluster-node-timeout 500 --logfile log --port {port} {more}"))
-    })
+    launch(dir.path(), |port| words(&format!("--bind 127.0.0.1 --logfile log --port {port} {more}")))
 }
 
 fn log(dir: &Scratch) -> String {
@@ -124,9 +122,7 @@ fn a_file_with_another_secret_is_read_on_a_signal_and_a_bad_one_changes_nothing(
 #[test]
 fn a_wrong_meet_merges_no_clusters_with_different_names() {
     let dirs: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
-    let named = |number: usize, name: &str| {
-        node(&dirs[number], &format!("--cluster-node-timeout 15000 --cluster-name={name}"))
-    };
+    let named = |number: usize, name: &str| node(&dirs[number], &format!("--cluster-name={name}"));
     let nodes = [named(0, "shop"), named(1, "staging"), named(2, "")];
     let [mut shop, mut staging, _] = nodes.each_ref().map(Server::connect);
     meet(&mut shop, &nodes[1]);

@@ -154,7 +154,7 @@ fn versions_that_were_not_asked_for_are_refused() {
 
 #[test]
 fn certificates_change_while_the_server_runs_and_bad_ones_do_not() {
-    let (server, port) = start(&["--tls-auth-clients", "no"]);
+    let (server, port) = start(&["--tls-auth-clients", "no", "--tls-reload-interval", "0"]);
     let mut operator = server.connect();
     let shown = || {
         let mut client = connect(port);
