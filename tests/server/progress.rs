@@ -58,7 +58,11 @@ fn every_holder_shows_it_until_the_attempt_ends() -> Result<(), Error> {
     }
     let id = running_job(&mut holders[0], "silent", &AddOptions::new().retry(Duration::from_secs(1)))?;
     holders[0].progress(&id, "half")?;
-    wait_until("the lease ends", || holders[0].queue_len("silent").expect("QLEN") == 1);
+    let is_queued = |holder: &mut Client| holder.queue_len("silent").expect("QLEN") == 1;
+    wait_until("the lease ends", || {
+        // The other holder queues the job if the first one is late, and tells it so.
+        is_queued(&mut holders[0]) || is_queued(&mut holders[1]) && shown(&mut holders[0], &id).is_none()
+    });
     assert_eq!(shown(&mut holders[0], &id), None);
     Ok(())
 }
