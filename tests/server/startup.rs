@@ -12,7 +12,7 @@ use std::process::Command;
 use disque::resp::Value;
 
 use crate::support::{PATIENCE, Scratch, Server, free_port};
-use crate::tools::{PROGRAM, finish, launch, launch_at, launch_with, run_to_end, text, words};
+use crate::tools::{PROGRAM, finish, launch, launch_at, launch_with, run_to_end, text, wait_until, words};
 
 /// Starts the server, which must end with exit code 1 and say all this on the standard error.
 fn refused(dir: &Path, args: &[&str], said: &[&str]) {
@@ -75,7 +75,7 @@ fn bad_options_are_refused_with_their_place_and_a_remedy() {
 #[test]
 fn places_that_cannot_be_used_are_named_with_a_remedy() {
     let dir = Scratch::new();
-    let taken = TcpListener::bind("127.0.0.1:0").expect("the loopback interface is up");
+    let taken = TcpListener::bind(("127.0.0.1", free_port())).expect("the port is free");
     let taken_port = taken.local_addr().expect("it is bound").port().to_string();
     let port = free_port().to_string();
     fs::write(dir.path().join("regular"), "precious").expect("it is writable");
@@ -341,13 +341,19 @@ fn a_second_server_in_the_same_directory_takes_nothing_from_the_first() {
 
 /// Whether the system probes connections to this local port: column `tr` of `/proc/net/tcp`.
 fn keeps_alive(port: u16) -> bool {
-    let table = fs::read_to_string("/proc/net/tcp").expect("the table can be read");
     let local = format!(":{port:04X}");
-    let mut timers = table.lines().filter_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        (fields[1].ends_with(&local) && fields[3] == "01").then(|| fields[5].starts_with("02:"))
+    let mut probes = None;
+    // The table may skip a line while other connections come and go, and shows timer 01 until a reply is acknowledged.
+    wait_until("there is a connection at rest", || {
+        let table = fs::read_to_string("/proc/net/tcp").expect("the table can be read");
+        probes = table.lines().find_map(|line| {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            let is_at_rest = fields[3] == "01" && !fields[5].starts_with("01:");
+            (fields[1].ends_with(&local) && is_at_rest).then(|| fields[5].starts_with("02:"))
+        });
+        probes.is_some()
     });
-    timers.next().expect("there is a connection")
+    probes == Some(true)
 }
 
 #[test]
