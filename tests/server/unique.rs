@@ -19,22 +19,24 @@ use crate::tools::{alone, wait_within};
 /// IDs of the jobs that wait, by body.
 type Jobs = BTreeMap<String, BTreeSet<String>>;
 
-/// Takes jobs from all nodes until there are so many bodies, and then until no more come.
+/// Takes jobs from all nodes until there are so many bodies, and then until the queues are drained and no new job comes.
+/// Those that come again after their retry time may never cease.
 fn fetch(members: &[Member], expected: usize) -> Jobs {
+    const MOST: usize = 1000;
     let mut jobs = Jobs::new();
-    let options = GetOptions::new().timeout(Duration::from_millis(200)).count(1000);
+    let options = GetOptions::new().timeout(Duration::from_millis(200)).count(MOST as u32);
     let mut clients: Vec<Client> = (0..members.len()).map(|n| Client::new(config(members, n))).collect();
     wait_within(3 * PATIENCE, "all jobs are there", || {
-        let mut came = 0;
+        let mut may_be_more = false;
         for client in &mut clients {
-            for job in client.get_jobs(&["q"], options).expect("the nodes run") {
-                came += 1;
-                jobs.entry(String::from_utf8_lossy(&job.body).into_owned())
-                    .or_default()
-                    .insert(job.id.to_string());
+            let came = client.get_jobs(&["q"], options).expect("the nodes run");
+            may_be_more |= came.len() == MOST;
+            for job in came {
+                let ids = jobs.entry(String::from_utf8_lossy(&job.body).into_owned()).or_default();
+                may_be_more |= ids.insert(job.id.to_string());
             }
         }
-        came == 0 && jobs.len() >= expected
+        !may_be_more && jobs.len() >= expected
     });
     jobs
 }
