@@ -100,7 +100,8 @@ export async function cluster(test, count, ...options) {
 export async function members(servers) {
   const facts = ['loading:0', `cluster_reachable_nodes:${servers.length - 1}`];
   for (const server of servers) {
-    const disque = new Disque(server.address);
+    // A node refuses HELLO while it loads, and the default rounds last less than two seconds.
+    const disque = new Disque(server.address, { rounds: 16 });
     const isReady = (info) => facts.every((fact) => String(info).split('\r\n').includes(fact));
     await eventually(async () => isReady(await disque.command('INFO')), 'the nodes know each other');
     disque.close();

@@ -103,7 +103,8 @@ def await_members(servers: list[Server]) -> None:
     from disque import Disque
 
     for server in servers:
-        with Disque(server.address) as disque:
+        # A node refuses HELLO while it loads, and the default rounds last less than two seconds.
+        with Disque(server.address, rounds=16) as disque:
             eventually(
                 lambda: {"loading:0", f"cluster_reachable_nodes:{len(servers) - 1}"} <= set(disque.command("INFO").decode().split()),
                 "the nodes know each other",
