@@ -82,6 +82,9 @@ test('a long job keeps its lease', async (t) => {
   worker.handle('q', async (job) => {
     runs.push(job.attempt);
     await pause(2500);
+    // After a stall, a redelivery could cross the acknowledgement and make its token stale.
+    await disque.command('PAUSE', 'q', 'out');
+    await eventually(async () => (await disque.queue('q')).blocked === 1, 'no delivery is under way');
   });
   await disque.add('q', 'x', { retry: 1000 });
   const stop = new AbortController();
@@ -165,7 +168,7 @@ test('no job is lost while nodes are killed', async (t) => {
     await members(nodes);
   }
   await producers;
-  await eventually(() => confirmed.every((id) => runs.has(id)), 'every confirmed job is done');
+  for (const id of confirmed) await eventually(() => runs.has(id), 'every confirmed job is done');
   worker.stop();
   await run;
   disque.close();

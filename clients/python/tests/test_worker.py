@@ -19,7 +19,7 @@ import unittest.mock
 
 import disque
 from disque import asyncio as disque_asyncio
-from servers import Server, await_members, cluster, eventually
+from servers import PATIENCE, Server, await_members, cluster, eventually
 
 
 @contextlib.contextmanager
@@ -66,7 +66,7 @@ class Threads(unittest.TestCase):
 
         for queue in ("fine", "fails-once", "again"):
             self.disque.add(queue, "x")
-        with running(self.worker), self.assertLogs("disque.worker"):
+        with self.assertLogs("disque.worker", "ERROR"), running(self.worker):
             eventually(self.is_empty, "all is done")
             self.disque.add("hopeless", "x")
             eventually(lambda: seen["hopeless"] == 1, "it was tried")
@@ -87,7 +87,7 @@ class Threads(unittest.TestCase):
             exec(program, names)
         self.disque.add("emails", json.dumps({"to": "alice"}))
         self.disque.add("emails", json.dumps({"text": "to nobody"}))
-        with running(names["worker"]), self.assertLogs("disque.worker"):
+        with self.assertLogs("disque.worker", "ERROR"), running(names["worker"]):
             eventually(lambda: len(sent) == 1, "one is sent")
             eventually(lambda: self.disque.command("QLEN", "emails.dead") == 1, "one is given up")
         self.assertEqual(sent, [{"to": "alice"}])
@@ -99,6 +99,9 @@ class Threads(unittest.TestCase):
         def work(job):
             runs.append(job.attempt)
             time.sleep(2.5)
+            # After a stall, a redelivery could cross the acknowledgement and make its token stale.
+            self.disque.command("PAUSE", "q", "out")
+            eventually(lambda: self.disque.queue("q")["blocked"] == 3, "no other thread has a delivery")
 
         self.disque.add("q", "x", retry=1)
         with running(self.worker):
@@ -119,7 +122,7 @@ class Threads(unittest.TestCase):
         with running(self.worker), self.assertLogs("disque.worker"):
             begun.wait()
             self.worker.stop()
-            [job] = self.disque.fetch("q")
+            [job] = self.disque.fetch("q", timeout=PATIENCE)
         self.assertEqual(job.nacks, 1)
 
     def test_a_wrong_password_ends_it(self) -> None:
@@ -141,11 +144,13 @@ class Command(unittest.TestCase):
                 f"worker = disque.Worker({server.address!r}, threads=2)\n"
                 "@worker.on('q')\n"
                 "def work(job):\n"
-                "    if job.text == 'die' and job.attempt == 1: os._exit(9)\n"
+                "    if job.text == 'die' and not os.path.exists('died'): open('died', 'w'); os._exit(9)\n"
                 "    with open('done', 'a') as done: done.write(f'{job.text} {os.getpid()}\\n')\n"
             )
             command = [sys.executable, "-m", "disque", "tasks:worker", "--processes", "2"]
-            process = subprocess.Popen(command, cwd=directory, stderr=subprocess.PIPE, text=True)
+            log = pathlib.Path(directory, "log")
+            with log.open("w") as stderr:
+                process = subprocess.Popen(command, cwd=directory, stderr=stderr)
             self.addCleanup(process.kill)
             with disque.Disque(server.address) as client:
                 client.add("q", "die", retry=1)
@@ -153,10 +158,10 @@ class Command(unittest.TestCase):
                     client.add("q", str(number), retry=1)
                 done = pathlib.Path(directory, "done")
                 eventually(lambda: done.exists() and len({line.split()[0] for line in done.open()}) == 101, "all is done")
+            # A supervisor that is stopping replaces no process.
+            eventually(lambda: "is replaced" in log.read_text(), "the process is replaced")
             process.send_signal(signal.SIGTERM)
-            _, log = process.communicate(timeout=20)
-            self.assertEqual(process.returncode, 0, log)
-            self.assertIn("is replaced", log)
+            self.assertEqual(process.wait(timeout=20), 0, log.read_text())
             missing = subprocess.run([*command[:3], "nothing:x"], cwd=directory, capture_output=True, text=True)
             self.assertIn("there is no module nothing", missing.stderr)
 
@@ -258,7 +263,8 @@ class Kills(unittest.TestCase):
                 node.start()
                 kills += 1
                 await_members(nodes)
-            eventually(lambda: all(id in runs for id in confirmed), "every confirmed job is done")
+            for id in confirmed:
+                eventually(lambda: id in runs, "every confirmed job is done")
         twice = {id for id, times in runs.items() if times > 1}
         print(f"{len(confirmed)} confirmed, {unknown} uncertain, {kills} kills, {len(twice)} done twice")
         self.assertGreater(len(confirmed), count * 0.9)
