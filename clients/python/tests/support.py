@@ -43,6 +43,10 @@ class ServerTest(unittest.TestCase):
         patch.start()
         self.addCleanup(patch.stop)
 
+    def keep_getjob_open(self):
+        """Kombu's transport waits only a second in each GETJOB, which a slow test could miss."""
+        self.enter(mock.patch("disque._celery_fetcher.WAIT", 3 * PATIENCE))
+
     def fork(self, function):
         """Call `function` in a child process. Return a function that waits for its result."""
         receiver, sender = FORK.Pipe(duplex=False)

@@ -38,9 +38,9 @@ class CeleryTest(ServerTest):
         self.addCleanup(app.close)
         return app
 
-    def start_worker(self, *options):
+    def start_worker(self, *options, code=""):
         directory = pathlib.Path(self.enter(tempfile.TemporaryDirectory()))
-        (directory / "tasks.py").write_text(TASKS.format(settings=self.settings))
+        (directory / "tasks.py").write_text(TASKS.format(settings=self.settings) + code)
         command = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "-c", "1", "-l", "info", *options]
         with (directory / "log").open("w") as log:
             worker = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log, start_new_session=True)
@@ -78,8 +78,10 @@ class Workers(CeleryTest):
         nodes = self.cluster()
         apps = [self.app(f"disque://{node.address}", broker_transport_options={"replicate": 2}) for node in nodes]
         ids = [app.send_task("echo", [1], countdown=600).id for app in apps]
+        # The first worker's claim must last until the second has answered.
+        code = "from disque import _celery_scheduled\n_celery_scheduled.CLAIM_TTL = 600\n"
         for name in ("one", "two"):
-            self.start_worker("-n", name)
+            self.start_worker("-n", name, code=code)
         replies = apps[0].control.inspect(timeout=PATIENCE, limit=2).scheduled()
         self.assertCountEqual([entry["request"]["id"] for entries in replies.values() for entry in entries], ids)
 
@@ -120,6 +122,7 @@ class Workers(CeleryTest):
         for result in (expired, revoked):
             self.assertRaises(TaskRevokedError, result.get, timeout=PATIENCE)
         self.assertEqual(again.get(timeout=PATIENCE), 2)
+        eventually(lambda: len(client.dead_letters("shop:celery")) >= len(foreign), "the foreign jobs are dead")
         self.assertCountEqual([letter.body for letter in client.dead_letters("shop:celery")], foreign)
         self.assertEqual(client.show(unprefixed)["state"], "queued")
         self.assertIn("separates nothing", self.log())
@@ -147,6 +150,7 @@ class Transport(CeleryTest):
         self.assertEqual(self.disque.command("JSCAN", "BUSYLOOP", "QUEUE", "celery")[1], [running.id.encode()])
 
     def test_a_cancelled_consumer_takes_no_message(self):
+        self.keep_getjob_open()
         with kombu.Connection(self.url) as connection:
             queue = connection.SimpleQueue("q")
             for is_answered in (False, True):
@@ -255,7 +259,8 @@ class Backend(CeleryTest):
         apps[0].backend.set_chord_size("g", size)
         with ThreadPoolExecutor(6) as threads:
             list(threads.map(finish, range(6)))
-        self.assertEqual(self.client(nodes[0]).command("QLEN", "celery", "GLOBAL")[0], 1)
+        # QLEN GLOBAL would omit a node that is silent for a second.
+        self.assertEqual(sum(self.client(node).length("celery") for node in nodes), 1)
         with apps[0].connection() as connection:
             self.assertEqual(connection.SimpleQueue("celery").get(timeout=PATIENCE).payload[0], [list(range(size))])
 

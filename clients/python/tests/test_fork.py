@@ -92,6 +92,7 @@ class PlainConnections(ServerTest):
             message.ack()
 
     def test_closing_the_transport_does_not_read_the_parents_reply(self):
+        self.keep_getjob_open()
         with kombu.Connection(self.url()) as connection:
             queue = connection.SimpleQueue("q")
             queue.consumer.consume()
