@@ -47,6 +47,16 @@ def slow(what, seconds):
     note(what)
 
 
+@app.task(acks_late=True, reject_on_worker_lost=True)
+def hangs_once(what):
+    with open(os.environ["DONE"]) as done:
+        is_first = f"begin-{what} " not in done.read()
+    note(f"begin-{what}")
+    if is_first:
+        time.sleep(60)
+    note(what)
+
+
 @app.task(bind=True, max_retries=5)
 def flaky(self, what):
     if self.request.retries < 2:

@@ -10,7 +10,7 @@ import tempfile
 import time
 import unittest
 
-from disque import Job
+from disque import Disque, Job
 from servers import Server, eventually
 
 HERE = pathlib.Path(__file__).parent
@@ -47,13 +47,18 @@ class CeleryBroker(unittest.TestCase):
     def test_a_thousand_tasks_and_later_ones_are_done_once_each(self) -> None:
         # Unread results would pile up in the reply queue, ahead of those that other tests wait for.
         begin = time.time()
-        for number in range(1000):
-            self.app.work.apply_async((f"now-{number}",), ignore_result=True)
-        # Later than the lease of two seconds, after which a worker that held them would lose them.
-        for number in range(100):
-            self.app.work.apply_async((f"later-{number}",), countdown=5, ignore_result=True)
+        # A stall would end a lease of two seconds, which is a cause to repeat a task.
+        with self.app.app.connection_for_write(transport_options={"retry": 600}) as connection:
+            options = {"connection": connection, "ignore_result": True}
+            # A worker that held tasks for later would still have this one at the end.
+            self.app.work.apply_async(("never",), countdown=3600, **options)
+            for number in range(1000):
+                self.app.work.apply_async((f"now-{number}",), **options)
+            for number in range(100):
+                self.app.work.apply_async((f"later-{number}",), countdown=5, **options)
         wanted = {f"now-{number}": 1 for number in range(1000)} | {f"later-{number}": 1 for number in range(100)}
-        eventually(lambda: wanted.keys() <= self.counts().keys(), "all are done")
+        for count in range(100, len(wanted) + 1, 100):
+            eventually(lambda: len(wanted.keys() & self.counts().keys()) >= count, f"{count} are done")
         # What would be delivered again is neither waiting nor with a worker any more.
         eventually(lambda: self.server.has_done("celery"), "all are acknowledged")
         counts = self.counts()
@@ -66,8 +71,14 @@ class CeleryBroker(unittest.TestCase):
         eventually(lambda: self.counts()["flaky"] == 1, "the third try succeeds")
         inspect = self.app.app.control.inspect(timeout=5)
         eventually(lambda: len(inspect.ping() or {}) == 1, "the worker answers")
-        revoked = self.app.work.apply_async(("revoked",), countdown=2)
-        revoked.revoke()
+        with Disque(self.server.address) as client:
+            # The countdown may end before the revocation is sent.
+            client.command("PAUSE", "celery", "out")
+            try:
+                revoked = self.app.work.apply_async(("revoked",), countdown=2)
+                revoked.revoke()
+            finally:
+                client.command("PAUSE", "celery", "none")
         self.app.work.apply_async(("after",), countdown=2.5)
         eventually(lambda: self.counts()["after"] == 1, "the one behind it is done")
         self.assertEqual(self.counts()["revoked"], 0)
@@ -76,7 +87,7 @@ class CeleryBroker(unittest.TestCase):
         self.app.slow.delay("long", 5)
         eventually(lambda: self.counts()["long"] == 1, "it is done")
         self.assertEqual(self.counts()["begin-long"], 1)
-        self.app.slow.delay("killed", 3)
+        self.app.hangs_once.delay("killed")
         eventually(lambda: self.counts()["begin-killed"] == 1, "it has begun")
         os.killpg(self.worker.pid, signal.SIGKILL)
         self.worker.wait()
