@@ -1,7 +1,8 @@
 // Frozen nodes, and the number of connections under load.
 
 import assert from 'node:assert/strict';
-import { getEventListeners } from 'node:events';
+import { getEventListeners, once } from 'node:events';
+import { createServer } from 'node:net';
 import { describe, test } from 'node:test';
 
 import { Unreachable } from '../src/index.js';
@@ -25,7 +26,10 @@ describe('connections', { concurrency: true, timeout: 60_000 }, () => {
     const [disque, other] = [client(t, frozen.address, QUICK), client(t, healthy.address)];
     const id = await other.add('q', 'x', { replicate: 1, keep: 60_000 });
     const waiting = disque.wait(id, { timeout: Infinity });
-    await eventually(async () => (await infoNumber(disque, 'blocked_clients')) === 1, 'it waits');
+    // A stall of a second fails a command of `disque`, and can move its wait early.
+    const observers = [client(t, frozen.address), other];
+    const blocked = () => Promise.all(observers.map((observer) => infoNumber(observer, 'blocked_clients')));
+    await eventually(async () => (await blocked()).includes(1), 'it waits');
     frozen.process.kill('SIGSTOP');
     await other.complete(id, 'result');
     assert.equal(String((await waiting)[0].result), 'result');
@@ -84,8 +88,14 @@ describe('connections', { concurrency: true, timeout: 60_000 }, () => {
 });
 
 test('a blocked event loop is not taken for a frozen node', async (t) => {
-  const { address } = await single(t);
-  const disque = client(t, address, QUICK);
+  // A server in another process could really be silent for a second.
+  const server = createServer((socket) => {
+    socket.on('error', () => {});
+    socket.on('data', (request) => socket.write(request.includes('HELLO') ? '*2\r\n:1\r\n$1\r\na\r\n' : '+PONG\r\n'));
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close());
+  const disque = client(t, `127.0.0.1:${server.address().port}`, QUICK);
   await disque.command('PING');
   const reply = disque.command('PING');
   await new Promise((resolve) => process.nextTick(resolve));

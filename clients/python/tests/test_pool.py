@@ -82,23 +82,32 @@ class Pipelining(ServerTest):
 class FrozenNode(ServerTest):
     def test_idle_connections_to_a_frozen_node_are_not_tried_in_turn(self):
         nodes = self.cluster()
-        client, observer = self.client(nodes[0], reply_timeout=1), self.client(nodes[0])
+        client, observer = self.client(nodes[0]), self.client(nodes[0])
         with ThreadPoolExecutor(6) as threads:
             for _ in range(6):
                 threads.submit(client.fetch, "idle", timeout=PATIENCE)
             eventually(lambda: (observer.queue("idle") or {}).get("blocked") == 6, "six connections are open")
             for _ in range(6):
                 observer.add("idle", "x")
+        # Not earlier, or a stall of the node would move the client to another.
+        client._core.pool.reply_timeout = 1
         nodes[0].process.send_signal(signal.SIGSTOP)
         self.assertEqual(client.length("q"), 0)
         client.add("q", "x", replicate=1)
 
     def test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder(self):
         nodes = self.cluster()
-        first, client = self.client(nodes[0]), self.client(nodes[1], reply_timeout=3)
-        for _ in range(40):
-            first.add("q", "x", replicate=2, retry=600)
-        jobs = [job for job in first.fetch("q", count=40) if not client.show(job.id)]
+        first, client = self.client(nodes[0]), self.client(nodes[1])
+        jobs = []
+
+        def add_jobs():
+            for _ in range(40):
+                first.add("q", "x", replicate=2, retry=600)
+            jobs.extend(job for job in first.fetch("q", count=40) if not client.show(job.id))
+            return jobs
+
+        # While the third node is slow, the second gets a replica of every job.
+        eventually(add_jobs, "the second node lacks a job")
         nodes[0].process.send_signal(signal.SIGSTOP)
         # The ID of a job decides which holder runs a forwarded command.
         for job in jobs:
