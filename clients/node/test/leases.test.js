@@ -155,7 +155,8 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     await disque.fetch('q', { lease: 600_000, timeout: 20_000 });
     taken.resolve();
     await stop();
-    assert.equal(errors.at(-1).reason, 'lease-lost');
+    // The refusal of a renewal can arrive after the lease has run out.
+    assert.equal(errors.findLast((error) => error.code !== 'TOOLATE').reason, 'lease-lost');
     assert.equal((await disque.show(id)).nacks, 0);
   });
 
@@ -217,9 +218,9 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     };
     const second = work(t, address, { nacked: handler }, { ...OFTEN, concurrency: 1 });
     await nacked;
-    // Another job's renewals are the clock.
+    // Another job's renewals are the clock. With a free slot, a redelivery after a stall could end them with STALE.
     await disque.add('clock', 'x', { retry: 1000 });
-    const clock = work(t, address, { clock: () => finish });
+    const clock = work(t, address, { clock: () => finish }, { concurrency: 1 });
     await moreRenewals(disque, 4);
     finish.resolve();
     await Promise.all([second.stop(), clock.stop()]);
