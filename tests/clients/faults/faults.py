@@ -4,7 +4,7 @@ import os
 import signal
 import time
 
-from processes import PATIENCE, wait_until
+from processes import LONG_RETRY, PATIENCE, RETRY, wait_until
 from workers import REQUEUE_ON_GROUP_SIGNAL
 
 
@@ -59,7 +59,7 @@ def restarts(cell):
 
 
 def fork(cell):
-    cell.start(1)
+    cell.start(1, retry=LONG_RETRY)
     parents = [cell.add("fork") for _ in range(4)]
     cell.wait_done([*parents, *(f"{name}.child" for name in parents)])
     cell.check_nothing_is_lost()
@@ -69,26 +69,33 @@ def fork(cell):
 
 def signals(cell):
     """SIGTERM to the whole process group, as systemd sends it."""
-    cell.start(1)
+    requeues = cell.name in REQUEUE_ON_GROUP_SIGNAL
+    cell.start(1, retry=RETRY if requeues else LONG_RETRY)
     name = cell.add("sleep")
     cell.wait_started(name)
     os.killpg(cell.worker.process.pid, signal.SIGTERM)
     status = cell.worker.process.wait(PATIENCE)
     cell.worker.reader.join(PATIENCE)
     assert status == 0, f"the worker exited with status {status}"
-    if cell.name in REQUEUE_ON_GROUP_SIGNAL:
+    finisher = cell.worker
+    if requeues:
         cell.worker = cell.program("work")
-        cell.wait_done([name])
-    assert cell.worker.seen["done"][name] == 1, "the running job was not finished"
+        # After a stall of this thread, the job has ended before the signal.
+        if not finisher.seen["done"][name]:
+            finisher = cell.worker
+            cell.wait_done([name])
+    assert finisher.seen["done"][name] == 1, "the running job was not finished"
     cell.wait_acknowledged()
 
 
 def poison(cell):
-    cell.start(1)
+    cell.start(1, retry=LONG_RETRY)
     big = cell.add("big")
     cell.wait_done([big])
     cell.wait_acknowledged()
     assert cell.worker.seen["started"][big] == 1, "the job with an oversized result ran twice"
+    # RETRY limits the backoff, so a short one brings the failing jobs back more often.
+    cell.producer = cell.program("add")
     for body in (b"hello", b"\xff\x00", b"{}"):
         cell.nodes[0].ask("ADDJOB", "first", body, 0)
     # More than any worker has slots.

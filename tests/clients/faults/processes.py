@@ -14,6 +14,8 @@ import time
 
 PATIENCE = 60
 RETRY = 3
+# For jobs that must run once: no stall ends this lease.
+LONG_RETRY = 600
 CERTIFICATES = pathlib.Path(__file__).resolve().parents[2] / "tls"
 CA, CERT, KEY = (str(CERTIFICATES / name) for name in ("authority.crt", "client.crt", "client.key"))
 # These and the bus ports, 10,000 above, are below the ephemeral range.
@@ -33,7 +35,10 @@ def free_port():
     for port in PORTS:
         with contextlib.suppress(OSError):
             for number in (port, port + 10_000):
-                socket.create_server(("127.0.0.1", number)).close()
+                # No listen(): a child that another thread is starting holds a copy, which would block the server.
+                with socket.socket() as probe:
+                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    probe.bind(("127.0.0.1", number))
             return port
     raise AssertionError("no port is free")
 
@@ -106,8 +111,8 @@ class Node:
 class Program:
     """A worker program in a process group of its own. `seen[word][name]` counts its lines `word name`."""
 
-    def __init__(self, command, role, node, directory):
-        environment = {"FAULTS_ROLE": role, "FAULTS_URL": node.url, "FAULTS_RETRY": str(RETRY)}
+    def __init__(self, command, role, node, directory, retry):
+        environment = {"FAULTS_ROLE": role, "FAULTS_URL": node.url, "FAULTS_RETRY": str(retry)}
         if node.tls:
             environment |= {"FAULTS_CA": CA, "FAULTS_CERT": CERT, "FAULTS_KEY": KEY}
         self.log = directory / f"{role}.log"
@@ -149,19 +154,19 @@ class Cell(contextlib.ExitStack):
         self.name, self.command, self.directory = name, command, directory
         self.count = 0
 
-    def start(self, nodes, *, tls=False):
+    def start(self, nodes, *, tls=False, retry=RETRY):
         ports = [free_port() for _ in range(nodes)]
         self.nodes = []
         for port in ports:
             self.nodes.append(Node(self.directory, port, ports, tls))
             self.callback(self.nodes[-1].kill)
         wait_until(lambda: all(node.sees(nodes - 1) for node in self.nodes), "the cluster is up")
-        self.producer = self.program("add")
-        self.worker = self.program("work")
+        self.producer = self.program("add", retry)
+        self.worker = self.program("work", retry)
         self.wait_done([self.add("ok")])
 
-    def program(self, role):
-        program = Program(self.command, role, self.nodes[0], self.directory)
+    def program(self, role, retry=RETRY):
+        program = Program(self.command, role, self.nodes[0], self.directory, retry)
         self.callback(program.kill)
         return program
 
