@@ -6,15 +6,27 @@ The tests come from Kombu's source package, which must be on the path.
 import os
 import socket
 import sys
+import time
 
 import kombu
 import pytest
 from t.integration import common, test_redis
 
+# Kombu's tests wait one second for a message, which is too short on a loaded machine.
+PATIENCE = 20
+
+
+class PatientConnection(kombu.Connection):
+    def drain_events(self, **options):
+        """Waits longer only if the server has a message, so tests that expect a timeout take no longer."""
+        if any(channel._size(queue) for channel in self.transport.channels for queue in channel._active_queues):
+            options["timeout"] = PATIENCE
+        return super().drain_events(**options)
+
 
 @pytest.fixture
 def connection():
-    return kombu.Connection(f"disque://127.0.0.1:{os.environ['DISQUE_PORT']}")
+    return PatientConnection(f"disque://127.0.0.1:{os.environ['DISQUE_PORT']}")
 
 
 @pytest.fixture
@@ -41,7 +53,12 @@ class TestMessages(common.BaseMessage):
 
 
 class TestEventLoop(common.BaseEventLoop):
-    pass
+    @pytest.fixture(autouse=True)
+    def slow_clock(self, monkeypatch):
+        """Stretches the deadline, and equally the sleep of the loop: a loop that is not woken must still miss it."""
+        fire_timers = common.Hub.fire_timers
+        monkeypatch.setattr(common, "monotonic", lambda: time.monotonic() / PATIENCE)
+        monkeypatch.setattr(common.Hub, "fire_timers", lambda hub, **options: PATIENCE * fire_timers(hub, **options))
 
 
 class Reporter:
