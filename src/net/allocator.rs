@@ -31,6 +31,8 @@ pub(crate) struct Slack {
     /// The most that was in use since memory was given back last.
     peak: u64,
     is_full_of_gaps: bool,
+    /// Jobs were left at the last time, and may have kept many pages that their own bytes do not tell of.
+    had_jobs: bool,
     emptying: Option<Emptying>,
 }
 
@@ -49,6 +51,7 @@ impl Slack {
     pub(crate) fn used(&mut self, bytes: u64, jobs: usize) {
         self.peak = self.peak.max(bytes);
         if self.emptying.is_some()
+            || self.had_jobs && jobs == 0
             || self.peak - bytes >= PIECE && (jobs <= FEW_JOBS || !self.is_full_of_gaps)
         {
             self.give_back(bytes, jobs);
@@ -78,6 +81,7 @@ impl Slack {
         }
         // What was given back before costs next to nothing.
         system::give_back_all();
+        self.had_jobs = jobs > 0;
         self.is_full_of_gaps = begin.elapsed() > LONG && jobs > FEW_JOBS;
     }
 }
@@ -143,4 +147,24 @@ mod system {
     pub(super) fn give_back_all() {}
 
     pub(super) fn give_back_pages_of(_block: &mut Vec<u8>) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_given_back_once_more_when_the_last_job_of_a_backlog_is_gone() {
+        let mut slack = Slack::default();
+        for (bytes, jobs) in [(PIECE + 1000, 100_000), (1000, 10), (500, 5)] {
+            slack.used(bytes, jobs);
+        }
+        assert_eq!(slack.peak, 1000);
+        slack.used(100, 0);
+        assert_eq!(slack.peak, 100);
+        for (bytes, jobs) in [(200, 1), (100, 0)] {
+            slack.used(bytes, jobs);
+        }
+        assert_eq!(slack.peak, 200, "a queue that runs empty all the time costs nothing");
+    }
 }
