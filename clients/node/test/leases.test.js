@@ -7,14 +7,10 @@ import { connect, createServer } from 'node:net';
 import { describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { cluster, eventually } from './servers.js';
+import { cluster, eventually, renewals } from './servers.js';
 import { aborted, allDone, client, latch, single, work } from './setup.js';
 
 const OFTEN = { renewInterval: 20 };
-
-async function renewals(disque) {
-  return Number(/cmdstat_working:calls=(\d+)/.exec(await disque.command('INFO', 'commandstats'))?.[1] ?? 0);
-}
 
 /** Resolves after the server has received `count` more renewals. */
 async function moreRenewals(disque, count) {

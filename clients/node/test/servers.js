@@ -107,3 +107,8 @@ export async function members(servers) {
     disque.close();
   }
 }
+
+/** How many renewals the server has received. */
+export async function renewals(disque) {
+  return Number(/cmdstat_working:calls=(\d+)/.exec(await disque.command('INFO', 'commandstats'))?.[1] ?? 0);
+}

@@ -7,9 +7,8 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 
 import { Disque, GiveUp, Refused, TryAgain, Worker } from '../src/index.js';
-import { cluster, eventually, members, start } from './servers.js';
+import { cluster, eventually, members, renewals, start } from './servers.js';
 
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const isEmpty = async (disque) => String(await disque.command('INFO', 'jobs')).includes('registered_jobs:0');
 
 async function open(t, options) {
@@ -81,10 +80,9 @@ test('a long job keeps its lease', async (t) => {
   const runs = [];
   worker.handle('q', async (job) => {
     runs.push(job.attempt);
-    await pause(2500);
-    // After a stall, a redelivery could cross the acknowledgement and make its token stale.
+    // After a stall, a redelivery could cross a renewal and make its token stale.
     await disque.command('PAUSE', 'q', 'out');
-    await eventually(async () => (await disque.queue('q')).blocked === 1, 'no delivery is under way');
+    await eventually(async () => (await renewals(disque)) >= 6, 'it is renewed');
   });
   await disque.add('q', 'x', { retry: 1000 });
   const stop = new AbortController();

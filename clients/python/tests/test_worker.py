@@ -12,7 +12,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import types
 import unittest
 import unittest.mock
@@ -20,6 +19,7 @@ import unittest.mock
 import disque
 from disque import asyncio as disque_asyncio
 from servers import PATIENCE, Server, await_members, cluster, eventually
+from support import statistic
 
 
 @contextlib.contextmanager
@@ -98,10 +98,10 @@ class Threads(unittest.TestCase):
         @self.worker.on("q")
         def work(job):
             runs.append(job.attempt)
-            time.sleep(2.5)
-            # After a stall, a redelivery could cross the acknowledgement and make its token stale.
+            # After a stall, a redelivery could cross a renewal and make its token stale.
             self.disque.command("PAUSE", "q", "out")
-            eventually(lambda: self.disque.queue("q")["blocked"] == 3, "no other thread has a delivery")
+            eventually(lambda: b"cmdstat_working" in self.disque.command("INFO", "commandstats"), "it is renewed")
+            eventually(lambda: statistic(self.disque, "commandstats", "cmdstat_working") >= 6, "and again")
 
         self.disque.add("q", "x", retry=1)
         with running(self.worker):
