@@ -8,7 +8,7 @@ use disque::resp::Value;
 use crate::support::{Connection, Server, request};
 use crate::tools::{
     addr_of, alone, bodies, client_line, freeze, info_number, let_pass, peak_rss_kib, rss_kib, text,
-    wait_until,
+    wait_blocked, wait_until,
 };
 
 /// Sends as long as the server takes it, or this much; it may close the connection meanwhile.
@@ -159,17 +159,22 @@ fn an_acknowledgement_that_came_in_time_counts_after_a_stop() {
     let jobs: Vec<String> = workers
         .iter_mut()
         .map(|worker| {
-            let id = text(&worker.run("ADDJOB q x 0 RETRY 1"));
+            let id = text(&worker.run("ADDJOB q x 0 RETRY 5"));
             assert_eq!(bodies(&worker.run("GETJOB FROM q")), ["x"]);
             id
         })
         .collect();
+    // Without a worker that waits, a late acknowledgement would take the job out of its queue unnoticed.
+    let (mut waiting, mut producer) = (server.connect(), server.connect());
+    waiting.send(&["GETJOB", "FROM", "q"]);
+    wait_blocked(&mut producer, 1);
     let frozen = freeze(&server);
     workers.iter_mut().zip(&jobs).for_each(|(worker, id)| worker.send(&["ACKJOB", id]));
-    let_pass(Duration::from_secs(3));
+    let_pass(Duration::from_secs(6));
     drop(frozen);
     workers.iter_mut().for_each(|worker| assert_eq!(worker.reply(), Value::Int(1)));
-    assert_eq!(server.connect().run("GETJOB NOHANG FROM q"), Value::NullArray, "none is delivered again");
+    producer.run("ADDJOB q new 0");
+    assert_eq!(bodies(&waiting.reply()), ["new"], "none is delivered again");
 }
 
 /// 300,000 jobs of 1 KB that came and went once left 346 MB in the process.
