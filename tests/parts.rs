@@ -10,4 +10,8 @@ mod budget;
 mod compat;
 mod engine_model;
 mod fuzz_corpus;
+#[path = "support/spilling.rs"]
+mod spilling;
 mod support;
+
+use aof::sim_disk;

@@ -9,7 +9,7 @@ use super::bus_traffic::BusTraffic;
 use super::command_stats::CommandUse;
 use super::histogram::Histogram;
 use super::traffic::Traffic;
-use crate::types::{Ended, MemoryParts, UnixMillis};
+use crate::types::{Ended, MemoryParts, SpillFacts, UnixMillis};
 
 /// Everything INFO tells.
 #[derive(Clone, Debug)]
@@ -267,10 +267,10 @@ pub fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u
     render_with(source, None, sections)
 }
 
-/// The same with the parts of the memory.
+/// The same with the parts of the memory, and the bodies on disk.
 pub(crate) fn render_with<'a>(
     source: &InfoSource<'_>,
-    parts: Option<&MemoryParts>,
+    more: Option<(&MemoryParts, &SpillFacts)>,
     sections: impl Iterator<Item = &'a [u8]>,
 ) -> String {
     let mut wanted: Vec<Vec<u8>> = sections.map(<[u8]>::to_ascii_lowercase).collect();
@@ -286,8 +286,10 @@ pub(crate) fn render_with<'a>(
         };
         if wanted.iter().any(includes) {
             write(source, &mut page);
-            if let Some(parts) = parts.filter(|_| name == "memory") {
-                memory_parts(parts, &mut page);
+            match (name, more) {
+                ("memory", Some((parts, _))) => memory_parts(parts, &mut page),
+                ("persistence", Some((_, facts))) => spill(facts, &mut page),
+                _ => {}
             }
         }
     }
@@ -370,6 +372,21 @@ fn memory_parts(parts: &MemoryParts, page: &mut Page) {
         page.field(&format!("mem_{part}"), bytes);
     }
     page.field("evicted_results", parts.evicted_results);
+}
+
+fn spill(facts: &SpillFacts, page: &mut Page) {
+    page.field("spill_status", facts.state.word());
+    page.field("spill_bodies", facts.bodies);
+    page.field("spill_live_bytes", facts.live_bytes);
+    page.field("spill_disk_bytes", facts.disk_bytes);
+    page.field("spill_max_bytes", facts.max_bytes);
+    page.field("spill_segments", facts.segments);
+    page.field("spill_written_bytes", facts.written_bytes);
+    page.field("spill_reads", facts.reads);
+    page.field("spill_cached_reads", facts.cached_reads);
+    page.field("spill_pending_reads", facts.pending_reads);
+    page.field("spill_read_errors", facts.read_errors);
+    page.field("spill_corrupt_bodies", facts.corrupt_bodies);
 }
 
 fn jobs(source: &InfoSource<'_>, page: &mut Page) {

@@ -108,7 +108,7 @@ pub(super) const SECTIONS: [Section; 10] = [
     },
     Section {
         name: "persistence",
-        when: "Fields from `aof_current_size` on appear while the AOF is in use, and `loading_*` while it loads.",
+        when: "The fields from `aof_current_size` to `aof_load_cut_bytes` appear while the AOF is in use, and `loading_*` while it loads.",
         fields: &[
             ("loading", "1 while the AOF is loading"),
             ("aof_enabled", "1 while the AOF is in use; 0 during loading"),
@@ -128,6 +128,24 @@ pub(super) const SECTIONS: [Section; 10] = [
             ("aof_delayed_fsync", "writes that waited for an fsync"),
             ("aof_load_damages", "corrupt regions skipped at startup"),
             ("aof_load_cut_bytes", "bytes truncated at startup"),
+            (
+                "spill_status",
+                "`off`, `ok`, `full` at `spill-max-bytes`, `disk-full`, or `error` while writes fail",
+            ),
+            ("spill_bodies", "jobs and retained jobs whose bodies are on disk"),
+            ("spill_live_bytes", "bytes of segments that these need"),
+            ("spill_disk_bytes", "size of all segments"),
+            ("spill_max_bytes", "the limit for that size"),
+            ("spill_segments", "segment files"),
+            ("spill_written_bytes", "bytes written to segments since startup"),
+            ("spill_reads", "reads of spilled bodies since startup"),
+            ("spill_cached_reads", "those that the page cache served without waiting"),
+            ("spill_pending_reads", "reads that wait for the disk"),
+            ("spill_read_errors", "reads that the system refused"),
+            (
+                "spill_corrupt_bodies",
+                "copies of jobs dropped because their bodies were corrupt or unreadable",
+            ),
             ("loading_start_time", "start of loading, in Unix seconds"),
             ("loading_total_bytes", "bytes to load"),
             ("loading_loaded_bytes", "bytes loaded"),

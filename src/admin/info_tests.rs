@@ -87,7 +87,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
     edit(&mut source);
     render_with(
         &source,
-        Some(&crate::types::MemoryParts { results: 5, ..Default::default() }),
+        Some((&crate::types::MemoryParts { results: 5, ..Default::default() }, &Default::default())),
         section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes),
     )
 }
@@ -119,7 +119,9 @@ fn the_default_text_has_every_field_in_its_place() {
         "# Queues", "registered_queues:3", "",
         "# Persistence", "loading:0", "aof_enabled:0", "aof_state:off", "aof_rewrite_in_progress:0",
         "aof_rewrite_scheduled:0", "aof_last_rewrite_time_sec:-1", "aof_current_rewrite_time_sec:-1",
-        "aof_last_bgrewrite_status:ok", "aof_last_write_status:ok", "",
+        "aof_last_bgrewrite_status:ok", "aof_last_write_status:ok", "spill_status:off",
+        "spill_bodies:0", "spill_live_bytes:0", "spill_disk_bytes:0", "spill_max_bytes:0", "spill_segments:0", "spill_written_bytes:0",
+        "spill_reads:0", "spill_cached_reads:0", "spill_pending_reads:0", "spill_read_errors:0", "spill_corrupt_bodies:0", "",
         "# Stats", "total_connections_received:1", "total_commands_processed:32",
         "instantaneous_ops_per_sec:20", "total_net_input_bytes:4096", "total_net_output_bytes:8192",
         "instantaneous_input_kbps:2.50", "instantaneous_output_kbps:5.00", "rejected_connections:1",
@@ -195,7 +197,7 @@ fn an_aof_in_use_is_told_about() {
         "aof_pending_rewrite:1", "aof_buffer_length:3", "aof_rewrite_buffer_length:4",
         "aof_pending_bio_fsync:5", "aof_delayed_fsync:6", "aof_load_damages:7", "aof_load_cut_bytes:8",
     ]);
-    assert_eq!(text, expected);
+    assert_eq!(text.split_once("spill_status").expect("it follows").0, expected);
 }
 
 #[test]
@@ -216,7 +218,7 @@ fn loading_is_told_about_and_the_aof_counts_as_off_meanwhile() {
         "loading_total_bytes:300", "loading_loaded_bytes:100", "loading_loaded_perc:33.33",
         "loading_eta_seconds:20",
     ]);
-    assert_eq!(text, expected);
+    assert_eq!(text.split_once("spill_status").expect("it follows").0, expected);
 }
 
 #[test]

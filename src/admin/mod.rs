@@ -36,7 +36,7 @@ pub use metrics::{
     HttpFacts, Metric, MetricKind, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, is_fit_for_label,
     metrics, metrics_table, node_metrics, process_metrics, queue_metrics,
 };
-pub(crate) use metrics::{memory_metrics, schedule_metrics, tls_metrics};
+pub(crate) use metrics::{memory_metrics, schedule_metrics, spill_metrics, tls_metrics};
 pub use monitor::trace_line;
 pub use redact::{REDACTED, redacted};
 pub use slowlog::{KeptArgs, Slowlog};

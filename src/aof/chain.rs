@@ -7,6 +7,7 @@
 //! | `disque.aof.N.base`       | all jobs of the time when log N began; whole, since it gets this name last   |
 //! | `disque.aof.N.log`        | what happened since then; goes on in log N+1                                 |
 //! | `disque.aof.N.base.tmp`   | a base that is being written                                                 |
+//! | `disque.aof.N.bodies`     | a segment with spilled bodies; its number counts apart                       |
 //! | `disque.aof`              | a file of RC1, which stands for base 0; only a cut off end is ever removed   |
 //! | `disque.aof.rc1`          | the same file, after a base has taken over its jobs; never read again         |
 //!
@@ -84,6 +85,16 @@ impl Names {
         format!("{}.{number}.log", self.prefix)
     }
 
+    /// The segment with this number.
+    pub fn segment(&self, number: u32) -> String {
+        format!("{}.{number}.bodies", self.prefix)
+    }
+
+    /// The number of the segment with this name.
+    pub(crate) fn segment_number(&self, name: &str) -> Option<u32> {
+        self.parse(name).filter(|(_, kind)| *kind == "bodies")?.0.try_into().ok()
+    }
+
     /// A file of RC1.
     pub fn rc1(&self) -> String {
         self.prefix.clone()
@@ -105,7 +116,7 @@ impl Names {
         let mut found: Vec<(u64, String)> = Vec::new();
         for name in names {
             match self.parse(name) {
-                Some((_, "base" | "base.tmp")) => found.push((0, name.clone())),
+                Some((_, "base" | "base.tmp" | "bodies")) => found.push((0, name.clone())),
                 Some((number, "log")) => found.push((number, name.clone())),
                 None if *name == self.rc1() => found.push((0, name.clone())),
                 _ => {}

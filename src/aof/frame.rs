@@ -5,7 +5,7 @@
 //! | offset | size | field                                                              |
 //! |--------|------|--------------------------------------------------------------------|
 //! | 0      | 8    | magic: `DQAOF` CR LF, 0x1a                                         |
-//! | 8      | 2    | major version, 1: another cannot be read                           |
+//! | 8      | 2    | major version: 1, or 2 if records may refer to segments            |
 //! | 10     | 2    | minor version, 0: later ones have more kinds of records            |
 //! | 12     | 4    | kind of file: 1 a base, 2 a log                                    |
 //! | 16     | 8    | its number                                                         |
@@ -42,6 +42,8 @@ pub const FRAME_HEADER_LEN: usize = 12;
 const COPY_LEN: usize = 64;
 const MAGIC: [u8; 8] = *b"DQAOF\r\n\x1a";
 const MAJOR: u16 = 1;
+/// Earlier releases would take a record with a reference for a job with an empty body, so they must refuse the file.
+const MAJOR_WITH_REFERENCES: u16 = 2;
 const MINOR: u16 = 0;
 
 /// What a file is for.
@@ -91,7 +93,7 @@ impl fmt::Display for HeaderError {
             HeaderError::NotOurs => f.write_str("this is no append-only file of Disque"),
             HeaderError::Version { major } => write!(
                 f,
-                "the file has the format version {major}, and this server reads up to {MAJOR}; \
+                "the file has the format version {major}, and this server reads up to {MAJOR_WITH_REFERENCES}; \
                  use the version of the server that wrote it, or a later one"
             ),
         }
@@ -113,9 +115,15 @@ impl FileHeader {
 
     /// The bytes that the file begins with.
     pub fn encode(&self) -> [u8; HEADER_LEN] {
+        self.encode_for(false)
+    }
+
+    /// The same for a file whose records may refer to segments, or may not.
+    pub(crate) fn encode_for(&self, has_references: bool) -> [u8; HEADER_LEN] {
+        let major = if has_references { MAJOR_WITH_REFERENCES } else { MAJOR };
         let mut copy = [0; COPY_LEN];
         copy[..8].copy_from_slice(&MAGIC);
-        copy[8..10].copy_from_slice(&MAJOR.to_le_bytes());
+        copy[8..10].copy_from_slice(&major.to_le_bytes());
         copy[10..12].copy_from_slice(&self.minor.to_le_bytes());
         let kind: u32 = if self.kind == FileKind::Base { 1 } else { 2 };
         copy[12..16].copy_from_slice(&kind.to_le_bytes());
@@ -129,6 +137,15 @@ impl FileHeader {
         both[..COPY_LEN].copy_from_slice(&copy);
         both[COPY_LEN..].copy_from_slice(&copy);
         both
+    }
+
+    /// Whether a file that begins so may have records that refer to segments.
+    pub(crate) fn allows_references(bytes: &[u8; HEADER_LEN]) -> bool {
+        let is_whole = |copy: &&[u8]| crc32c::crc32c(&copy[..60]).to_le_bytes() == copy[60..];
+        bytes
+            .chunks(COPY_LEN)
+            .find(is_whole)
+            .is_some_and(|copy| part(copy, 8) == MAJOR_WITH_REFERENCES.to_le_bytes())
     }
 
     /// Reads a header from the copy that is whole; also says whether one of them is damaged.
@@ -147,7 +164,7 @@ impl FileHeader {
             return Err(HeaderError::NotOurs);
         }
         let major = u16::from_le_bytes(part(copy, 8));
-        if major != MAJOR {
+        if major != MAJOR && major != MAJOR_WITH_REFERENCES {
             return Err(HeaderError::Version { major });
         }
         let kind = match u32::from_le_bytes(part(copy, 12)) {
@@ -281,11 +298,11 @@ mod tests {
     fn a_file_of_a_later_major_version_is_refused_by_that() {
         let mut bytes = header().encode();
         for copy in bytes.as_chunks_mut::<COPY_LEN>().0 {
-            copy[8] = 2;
+            copy[8] = 3;
             let sum = crc32c::crc32c(&copy[..60]);
             copy[60..].copy_from_slice(&sum.to_le_bytes());
         }
-        assert_eq!(FileHeader::decode(&bytes), Err(HeaderError::Version { major: 2 }));
+        assert_eq!(FileHeader::decode(&bytes), Err(HeaderError::Version { major: 3 }));
         assert_eq!(FileHeader::decode(&[0; HEADER_LEN]), Err(HeaderError::NotOurs));
     }
 

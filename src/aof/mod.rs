@@ -6,6 +6,7 @@
 //! * `record.rs`: the vocabulary, and each record's bytes;
 //! * `frame.rs`: the header of files, the frame around records;
 //! * `reader.rs`, `window.rs`, `rc1.rs`: bytes to records, whatever has become of them;
+//! * `segment.rs`: the files of bodies that do not fit in memory;
 //! * `chain.rs`: which files make up the log;
 //! * `layer.rs`, `load.rs`, `journal.rs`, `writer.rs`, `rewriter.rs`: reading and writing them, over any file
 //!   system.
@@ -19,6 +20,7 @@ mod rc1;
 mod reader;
 mod record;
 mod rewriter;
+mod segment;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -33,4 +35,6 @@ pub use rc1::{Flaw, Rc1Error, encode_rc1};
 pub use reader::{Format, Next, ReadError, Reader};
 pub use record::{Acked, JobRecord, MAX_PAYLOAD, Record, RecordError, Standing};
 pub use rewriter::{BASE_SYNC_BYTES, BaseFrames, Finished, Origin, Rewriter};
+pub(crate) use segment::{BodySource, SEGMENT_HEADER_LEN, read_body, verify_body};
+pub use segment::{NewSegment, SegmentReader, Unmoved, list_segments};
 pub use writer::{Failure, Health, LogFile, Progress, Seq, SyncPolicy, SyncTask, Writer};

@@ -29,6 +29,8 @@
 //!
 //! `Job` with extras, kind 10: four bytes, the length of the extras; the extras as in `types/extras.rs`; then as kind 1.
 //!
+//! A job or a retained job whose body is spilled has an empty body, and the reference among its extras (`segment.rs`).
+//!
 //! `Trace`, kind 11: job ID, eight bytes when the trace is forgotten, then extras as in `types/extras.rs`.
 //!
 //! `Standing`, kind 2:

@@ -43,6 +43,8 @@ pub struct Rewriter<L: FileLayer> {
     sync_each: u64,
     /// The base in force is a file of RC1.
     replaces_rc1: bool,
+    /// The records of new files may refer to segments.
+    allows_references: bool,
 }
 
 #[derive(Debug)]
@@ -70,7 +72,19 @@ impl<L: FileLayer> Rewriter<L> {
     /// Makes files with these names, in the place of `chain`.
     pub fn new(layer: L, names: Names, chain: &Chain) -> Rewriter<L> {
         let replaces_rc1 = chain.base == Some(Base::Rc1);
-        Rewriter { layer, names, base: None, sync_each: BASE_SYNC_BYTES, replaces_rc1 }
+        Rewriter {
+            layer,
+            names,
+            base: None,
+            sync_each: BASE_SYNC_BYTES,
+            replaces_rc1,
+            allows_references: false,
+        }
+    }
+
+    /// Whether the next files get the format in which records may refer to segments. Earlier releases refuse it.
+    pub fn allow_references(&mut self, allows: bool) {
+        self.allows_references = allows;
     }
 
     /// Whether a base is synced while it is written, or only at its end.
@@ -101,7 +115,7 @@ impl<L: FileLayer> Rewriter<L> {
 
     fn make(&mut self, name: &str, header: &FileHeader) -> Result<L::File, Failure> {
         let file = self.call("open", |layer| layer.create(name))?;
-        let bytes = header.encode();
+        let bytes = header.encode_for(self.allows_references);
         write_all(&mut self.layer, &file, 0, &bytes).map_err(|error| Failure::new("write", &error))?;
         Ok(file)
     }

@@ -88,7 +88,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub(super) fn new(call: &'static str, error: &io::Error) -> Failure {
+    pub(crate) fn new(call: &'static str, error: &io::Error) -> Failure {
         let text = error.to_string();
         let reason = text.split(" (os error").next().unwrap_or_default().to_owned();
         Failure { call, reason, code: error.raw_os_error() }

@@ -156,6 +156,10 @@ pub(super) struct Options {
     #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) replicate: Option<u16>,
 
+    /// Keep the stream of NATS in files
+    #[arg(long, global = true)]
+    pub(super) file_store: bool,
+
     /// Type of server
     #[arg(long, global = true, value_name = "PEER", value_enum, default_value = "disque")]
     pub(super) peer: Peer,
@@ -246,6 +250,8 @@ impl Options {
             Some("--apart needs further nodes: --nodes HOST:PORT,...".to_string())
         } else if self.apart && !can_part {
             Some("--apart is for cycle, queues and latency".to_string())
+        } else if self.file_store && self.peer != Peer::Nats {
+            Some("--file-store is for --peer nats".to_string())
         } else if batched && !self.peer.takes_batches() {
             Some(format!("{peer} has no requests for several jobs that could be told how many"))
         } else if batched && self.queues() > 1 {
@@ -347,6 +353,7 @@ mod tests {
             "b latency 100 --spread 26",
             "b add --waiting 1",
             "b cycle --apart",
+            "b cycle --file-store",
             "b add --apart --nodes a:1",
             "b add --replicate 2 --peer redis-lists",
         ] {

@@ -72,16 +72,16 @@ impl Side {
                 let info = lines.api(&format!("STREAM.INFO.{stream}"), &json!({}))?;
                 in_use(&speech.queues[0], info["state"]["messages"].as_i64().unwrap_or(0))?;
                 self.remove(speech)?;
-                self.create_stream(&stream, speech.replicate.unwrap_or(1))
+                self.create_stream(&stream, speech)
             }
         }
     }
 
-    fn create_stream(&mut self, stream: &str, replicas: u16) -> Result<(), Fault> {
+    fn create_stream(&mut self, stream: &str, speech: &Speech) -> Result<(), Fault> {
         let Side::Nats(lines) = self else { return Ok(()) };
         let config = json!({
-            "name": stream, "subjects": [stream], "retention": "workqueue", "storage": "memory",
-            "num_replicas": replicas,
+            "name": stream, "subjects": [stream], "retention": "workqueue", "num_replicas": speech.replicate.unwrap_or(1),
+            "storage": if speech.file_store { "file" } else { "memory" },
         });
         accepted(&lines.api(&format!("STREAM.CREATE.{stream}"), &config)?)?;
         let consumer = json!({"stream_name": stream, "config": {

@@ -27,6 +27,8 @@ pub(super) struct Speech {
     pub(super) stamped: bool,
     /// How many copies of each job are asked for, if that is not left to the server.
     pub(super) replicate: Option<u16>,
+    /// Whether NATS keeps the stream in files.
+    pub(super) file_store: bool,
     /// How many jobs are asked for, and acknowledged, in one request.
     pub(super) get_batch: u32,
     pub(super) ack_batch: u32,
@@ -53,7 +55,17 @@ impl Speech {
             Peer::RedisLists => queues.iter().map(|queue| [queue, b":taken".as_slice()].concat()).collect(),
             _ => Vec::new(),
         };
-        Speech { peer, queues, taken, bodies, stamped: false, replicate: None, get_batch: 1, ack_batch: 1 }
+        Speech {
+            peer,
+            queues,
+            taken,
+            bodies,
+            stamped: false,
+            replicate: None,
+            file_store: false,
+            get_batch: 1,
+            ack_batch: 1,
+        }
     }
 
     /// What a step of so many jobs will bring.

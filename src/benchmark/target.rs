@@ -51,6 +51,7 @@ impl Target {
         let bodies = Bodies::new(options.body.clone());
         let mut speech = Speech::new(options.peer, &options.queue, options.queues(), bodies);
         speech.replicate = options.replicate;
+        speech.file_store = options.file_store;
         (speech.get_batch, speech.ack_batch) = (options.get_batch, options.ack_batch);
         speech.stamped = matches!(workload, Workload::Latency { .. });
         let mut target = Target {

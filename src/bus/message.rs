@@ -391,6 +391,7 @@ impl Counts {
     pub const DELIVERY: Counts = Counts { nack: false, delivery: true };
 }
 
+mod bodies;
 pub(super) mod kind;
 
 /// The highest type of a frame.

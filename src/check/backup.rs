@@ -4,7 +4,10 @@
 //! last file to the first: a file that has a successor with records is then whole. All files are open before the first is
 //! copied, and a rewrite that removes them meanwhile takes nothing away. The node table is replaced atomically, and is opened
 //! after the AOF, so it knows every policy and member that a copied job depends on.
+//!
+//! Segments never change, and a lock keeps the node from deleting any. Those that the copied records refer to are copied last.
 
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -12,13 +15,14 @@ use std::path::{Path, PathBuf};
 
 use super::files::{self, cut, read, split};
 use super::manifest::{Entry, MANIFEST, Manifest, Role};
+use super::segments;
 use super::verify::{read_nodes, summary};
 use super::{INVALID, Terminal, VALID, bytes, say, shown};
 use crate::aof::{FileLayer as _, Names};
 use crate::bus::cluster_name_file;
 use crate::config::{self, Invocation};
 use crate::disk::OsFiles;
-use crate::types::counted;
+use crate::types::{UnixMillis, counted};
 
 /// A rewrite may remove files between the moments in which they are listed and opened, but hardly so often.
 const ATTEMPTS: usize = 100;
@@ -73,7 +77,7 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
         say(terminal, &format!("{} has files of {name} already; name an empty directory", shown(to)))?;
         return Ok(INVALID);
     }
-    let created = files::now();
+    let (created, _lock) = (files::now(), segments::keep_segments(&dir));
     let mut sources: Vec<(Role, Source)> = match open(&dir, &names)? {
         Ok(files) if files.is_empty() => {
             say(terminal, &format!("Cannot open file: {}", shown(&path)))?;
@@ -104,15 +108,34 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     for (_, (name, file, size)) in &sources {
         total += copy(file, *size, &to.join(name))?;
     }
-    say(terminal, &format!("copied {}, {}", counted(sources.len() as u64, "file", "files"), bytes(total)))?;
-    match sources.iter().find(|(role, _)| *role == Role::Nodes) {
-        Some((_, (name, ..))) => say(terminal, &summary(&read_nodes(&to.join(name))?))?,
+    let mut copied: Vec<(Role, String)> =
+        sources.into_iter().map(|(role, (name, ..))| (role, name)).collect();
+    for segment in segments_of(&to.join(&name), &dir, terminal)? {
+        total += copy(&File::open(dir.join(&segment))?, u64::MAX, &to.join(&segment))?;
+        copied.push((Role::Aof, segment));
+    }
+    say(terminal, &format!("copied {}, {}", counted(copied.len() as u64, "file", "files"), bytes(total)))?;
+    match copied.iter().find(|(role, _)| *role == Role::Nodes) {
+        Some((_, name)) => say(terminal, &summary(&read_nodes(&to.join(name))?))?,
         None => say(terminal, NO_NODE_TABLE)?,
     }
     let outcome = verify(&to.join(&name), to, terminal)?;
-    let files =
-        sources.iter().map(|(role, (name, ..))| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
+    let files = copied.iter().map(|(role, name)| Entry::of(to, *role, name)).collect::<io::Result<_>>()?;
     Manifest { created, aof_name: name, files }.write(to).map(|()| outcome)
+}
+
+/// The segments in `dir` that a copied log refers to.
+fn segments_of(copy: &Path, dir: &Path, terminal: &mut Terminal<'_>) -> io::Result<Vec<String>> {
+    let (names, listed) = (Names::new(&split(copy).1), BTreeSet::from_iter(OsFiles::new(dir)?.list()?));
+    if listed.iter().all(|name| names.segment_number(name).is_none()) {
+        return Ok(Vec::new());
+    }
+    let Some(report) = files::read_records(copy, terminal)? else { return Ok(Vec::new()) };
+    // With the expired ones, in case the clock is earlier when the backup is restored.
+    let numbers = BTreeSet::from_iter(
+        report.jobs.references(UnixMillis(0)).iter().map(|reference| reference.at.segment),
+    );
+    Ok(numbers.into_iter().map(|number| names.segment(number)).filter(|name| listed.contains(name)).collect())
 }
 
 const NO_NODE_TABLE: &str = "WARNING: there is no nodes.conf beside the AOF, so this backup lacks the node's identity, policies, \

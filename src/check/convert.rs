@@ -1,4 +1,4 @@
-//! From our files to one of RC1, and back.
+//! From our files to one of RC1, and back, and from files with segments to files without.
 //!
 //! The output has the jobs that a restart would load. The files are read twice, first for the state of each job at the
 //! end, then for the jobs themselves. So memory holds some hundred bytes per job, whatever their
@@ -14,6 +14,7 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use super::files::{self, append, split};
+use super::segments::{self, Inliner};
 use super::{INVALID, Terminal, VALID, say, shown};
 use crate::aof::{
     BaseFrames, Chain, FileLayer as _, JobRecord, Names, Origin, Record, Rewriter, Standing, encode_rc1,
@@ -96,6 +97,7 @@ fn convert(
     terminal: &mut Terminal<'_>,
     mut write: impl FnMut(&Record<'_>) -> io::Result<()>,
 ) -> io::Result<Result<(u64, u64), String>> {
+    let _lock = segments::keep_segments(&split(source).0);
     let mut finals = Finals::new();
     let Some(found) = files::records(source, terminal, |record| {
         finals.learn(&record);
@@ -107,16 +109,19 @@ fn convert(
     if let Err(error) = found {
         return Ok(Err(error));
     }
-    let (mut number, mut jobs) = (0, 0);
+    let (mut number, mut jobs, mut lost, mut inliner) = (0, 0, 0, Inliner::new(source)?);
     let again = files::records(source, terminal, |record| {
         number += 1;
-        finals.last(number, record).map_or(Ok(()), |record| {
-            jobs += 1;
-            write(&record)
-        })
+        let Some(record) = finals.last(number, record) else { return Ok(()) };
+        let Some(record) = inliner.inline(record) else {
+            lost += 1;
+            return Ok(());
+        };
+        jobs += 1;
+        write(&record)
     })?;
     Ok(match again {
-        Some(Ok(damages)) => Ok((jobs, damages)),
+        Some(Ok(damages)) => Ok((jobs, damages + lost)),
         Some(Err(error)) => Err(error),
         None => Err(format!("Cannot open file: {}", shown(source))),
     })
@@ -176,6 +181,37 @@ pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>
         let text = format!("{0} goes on in files of this server; --to-rc1 converts them all", shown(source));
         return say(terminal, &text).map(|()| INVALID);
     }
+    write_base(output, terminal, |terminal, write| convert(source, terminal, write))
+}
+
+/// Writes files in the format of earlier releases, with every body in its record.
+pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
+    let _lock = segments::keep_segments(&split(source).0);
+    let Some(report) = files::read(source, terminal)?.filter(|_| !files::is_single(source)) else {
+        return say(terminal, &format!("{} is no appendfilename with files", shown(source)))
+            .map(|()| INVALID);
+    };
+    let (jobs, lost) = (report.jobs.totals(report.now).jobs(), report.segments.lost.len() as u64);
+    let mut inliner = Inliner::new(source)?;
+    write_base(output, terminal, |terminal, write| {
+        // A record whose segment is gone is superseded by a later one, unless the check above has counted it.
+        let read = files::records(source, terminal, |record| {
+            inliner.inline(record).map_or(Ok(()), |record| write(&record))
+        })?;
+        let damages = read.unwrap_or_else(|| Err(format!("Cannot open file: {}", shown(source))));
+        Ok(damages.map(|damages| (jobs.saturating_sub(lost), damages + lost)))
+    })
+}
+
+/// How many jobs were written and how many places were damaged, or why nothing was written.
+type Outcome = Result<(u64, u64), String>;
+
+/// Makes a base with the records that `fill` writes, and its empty log.
+fn write_base(
+    output: &Path,
+    terminal: &mut Terminal<'_>,
+    fill: impl FnOnce(&mut Terminal<'_>, &mut dyn FnMut(&Record<'_>) -> io::Result<()>) -> io::Result<Outcome>,
+) -> io::Result<u8> {
     let (dir, name) = split(output);
     let names = Names::new(&name);
     let _lock = Lock::take(&dir.join(names.lock())).map_err(io::Error::other)?;
@@ -185,13 +221,11 @@ pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>
         return say(terminal, &text).map(|()| INVALID);
     }
     let mut rewriter = Rewriter::new(layer, names, &Chain::default());
-    let failed =
-        |failure: crate::aof::Failure| io::Error::other(format!("{}: {}", failure.call, failure.reason));
     rewriter.make_log(1, origin()?).map_err(failed)?;
     let base = origin()?;
     rewriter.begin(1, base).map_err(failed)?;
     let (mut frames, mut bytes) = (BaseFrames::new(base.salt), Vec::new());
-    let outcome = convert(source, terminal, |record| {
+    let outcome = fill(terminal, &mut |record| {
         frames.add(record, &mut bytes);
         if bytes.len() > PIECE {
             rewriter.write(&bytes).map_err(failed)?;
@@ -209,8 +243,12 @@ pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>
     verdict(outcome, output, terminal)
 }
 
+pub(super) fn failed(failure: crate::aof::Failure) -> io::Error {
+    io::Error::other(format!("{}: {}", failure.call, failure.reason))
+}
+
 /// No node wrote this file.
-fn origin() -> io::Result<Origin> {
+pub(super) fn origin() -> io::Result<Origin> {
     let mut salt = [0; 8];
     SysRng.try_fill_bytes(&mut salt).map_err(io::Error::other)?;
     let created: UnixMillis = files::now();

@@ -12,13 +12,14 @@ use super::jobs::Jobs;
 use super::options::Options;
 use super::progress::Progress;
 use super::report::Report;
+use super::segments::{self, Segments};
 use super::{INVALID, Terminal, VALID, bytes, confirmed, say, shown};
 use crate::aof::{
     Damage, FileHeader, FileKind, FileLayer as _, Format, Framer, HEADER_LEN, LoadError, Loader, Names, Next,
     Reader, Record, Step, Summary,
 };
 use crate::disk::{Lock, OsFiles};
-use crate::types::UnixMillis;
+use crate::types::{UnixMillis, counted};
 
 pub(super) fn now() -> UnixMillis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -57,8 +58,18 @@ pub(super) fn is_single(path: &Path) -> bool {
     alone && path.is_file()
 }
 
-/// Reads one file, or all that belong to a name; `None` if there is neither.
+/// Reads one file, or all that belong to a name with their segments; `None` if there is neither.
 pub(super) fn read(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
+    let _lock = segments::keep_segments(&split(path).0);
+    let Some(mut report) = read_records(path, terminal)? else { return Ok(None) };
+    if report.error.is_none() && !is_single(path) {
+        report.segments = segments::verify(path, &report.jobs, report.now, terminal)?;
+    }
+    Ok(Some(report))
+}
+
+/// The same without the segments.
+pub(super) fn read_records(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
     if is_single(path) {
         return read_file(path, terminal).map(Some);
     }
@@ -131,7 +142,14 @@ pub(super) fn split(path: &Path) -> (PathBuf, String) {
 }
 
 fn failed(error: String) -> Report {
-    Report { files: Vec::new(), found: Summary::default(), error: Some(error), jobs: Jobs::new(), now: now() }
+    Report {
+        files: Vec::new(),
+        found: Summary::default(),
+        error: Some(error),
+        jobs: Jobs::new(),
+        segments: Segments::default(),
+        now: now(),
+    }
 }
 
 /// As the server loads it, without changing anything.
@@ -235,7 +253,16 @@ fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Resu
     let Summary { damaged_files, tails, .. } = &report.found;
     let damaged = damaged_files.iter().map(|(_, bytes)| bytes);
     let lost: u64 = damaged.chain(tails.iter().map(|tail| &tail.len)).sum();
-    say(terminal, &format!("This will remove {} that are no record", bytes(lost)))?;
+    let jobs = &report.segments.lost;
+    if jobs.is_empty() || !damaged_files.is_empty() || !tails.is_empty() {
+        say(terminal, &format!("This will remove {} that are no record", bytes(lost)))?;
+    }
+    if !jobs.is_empty() {
+        say(
+            terminal,
+            &format!("This will drop {} without a body from this node", counted(jobs.len(), "job", "jobs")),
+        )?;
+    }
     if !confirmed(terminal)? {
         return Ok(INVALID);
     }
@@ -264,6 +291,9 @@ fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Resu
     for tail in tails.iter().filter(|tail| damaged_files.iter().all(|(file, _)| *file != tail.file)) {
         cut(&dir.join(&tail.file), tail.at)?;
     }
+    if !jobs.is_empty() {
+        segments::give_up(&dir, &Names::new(&name), jobs)?;
+    }
     say(terminal, "Successfully repaired AOF")?;
     Ok(VALID)
 }
@@ -276,7 +306,7 @@ pub(super) fn cut(path: &Path, at: u64) -> io::Result<()> {
 
 /// Writes the file anew with the records that can be read. Those of later versions, which cannot be, are kept
 /// only by leaving the file alone.
-fn rewrite(path: &Path, header: FileHeader) -> io::Result<()> {
+fn rewrite(path: &Path, (header, has_references): (FileHeader, bool)) -> io::Result<()> {
     let (dir, name) = split(path);
     let mut layer = OsFiles::new(&dir)?;
     let beside = format!("{name}.repaired");
@@ -287,7 +317,7 @@ fn rewrite(path: &Path, header: FileHeader) -> io::Result<()> {
     let mut records = 0;
     let mut unknown = 0;
     framer.replace(Framer::new(header.salt, HEADER_LEN as u64));
-    bytes.extend_from_slice(&header.encode());
+    bytes.extend_from_slice(&header.encode_for(has_references));
     let outcome = walk(path, |_, piece| {
         let Piece::Record(record) = piece else {
             unknown += u64::from(matches!(piece, Piece::Unknown));
@@ -323,10 +353,11 @@ fn rewrite(path: &Path, header: FileHeader) -> io::Result<()> {
     layer.sync_dir()
 }
 
-fn header_of(path: &Path) -> io::Result<FileHeader> {
+/// The header of a file, and whether its records may refer to segments.
+fn header_of(path: &Path) -> io::Result<(FileHeader, bool)> {
     let mut bytes = [0; HEADER_LEN];
     File::open(path)?.read_exact(&mut bytes)?;
-    Ok(FileHeader::decode(&bytes).map_err(io::Error::other)?.0)
+    Ok((FileHeader::decode(&bytes).map_err(io::Error::other)?.0, FileHeader::allows_references(&bytes)))
 }
 
 /// Appends the bytes to a file that has `at`; returns how many it has then.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::segments::Reference;
 use crate::aof::{JobRecord, Record, Standing};
-use crate::types::{JobId, UnixMillis};
+use crate::types::{JobId, SpilledBody, UnixMillis};
 
 /// The jobs that the records read so far leave.
 #[derive(Debug)]
@@ -15,6 +16,8 @@ pub(super) struct Jobs {
     queues: HashMap<Vec<u8>, u32, FixedState>,
     names: Vec<Vec<u8>>,
     paused: u64,
+    /// The outcomes with spilled bodies, and when they end.
+    retained: BTreeMap<JobId, (SpilledBody, UnixMillis)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +26,7 @@ struct Known {
     delivered: bool,
     queue: u32,
     body: u32,
+    spilled: Option<SpilledBody>,
     created: UnixMillis,
     expires_at: UnixMillis,
 }
@@ -82,6 +86,7 @@ impl Jobs {
             queues: HashMap::with_hasher(FixedState::with_seed(0)),
             names: Vec::new(),
             paused: 0,
+            retained: BTreeMap::new(),
         }
     }
 
@@ -100,6 +105,7 @@ impl Jobs {
                     delivered: false,
                     queue: NO_QUEUE,
                     body: 0,
+                    spilled: None,
                     created: UnixMillis(0),
                     expires_at: acked.expires_at,
                 };
@@ -109,9 +115,14 @@ impl Jobs {
             Record::Pause { input, output, .. } => self.paused += u64::from(*input || *output),
             Record::Flushed => {
                 self.known.clear();
+                self.retained.clear();
                 self.paused = 0;
             }
-            Record::Holders { .. } | Record::End { .. } | Record::Slots { .. } | Record::Trace { .. } => {}
+            Record::Trace { id, until, extras } => match SpilledBody::of(extras) {
+                Some(at) => _ = self.retained.insert(*id, (at, *until)),
+                None => _ = self.retained.remove(id),
+            },
+            Record::Holders { .. } | Record::End { .. } | Record::Slots { .. } => {}
         }
     }
 
@@ -132,15 +143,29 @@ impl Jobs {
                 number
             }
         };
+        let spilled = SpilledBody::of(&image.extras);
         let known = Known {
             state: if image.state == JobRecord::QUEUED { State::Queued } else { State::Active },
             delivered: image.flags & JobRecord::DELIVERED != 0,
             queue,
-            body: image.body.len() as u32,
+            body: spilled.map_or(image.body.len() as u32, |at| at.len),
+            spilled,
             created: image.ctime.millis(),
             expires_at: image.expires_at,
         };
         self.known.insert(image.id, known);
+    }
+
+    /// The spilled bodies that a server may need, in the order of their places. An expired job may still become a dead letter.
+    pub(super) fn references(&self, now: UnixMillis) -> Vec<Reference> {
+        let open = self.known.iter().filter(|(_, job)| job.state != State::Acked);
+        let of_jobs =
+            open.filter_map(|(id, job)| Some(Reference { at: job.spilled?, id: *id, is_retained: false }));
+        let retained = self.retained.iter().filter(|(_, (_, until))| *until > now);
+        let of_outcomes = retained.map(|(id, (at, _))| Reference { at: *at, id: *id, is_retained: true });
+        let mut all: Vec<Reference> = of_jobs.chain(of_outcomes).collect();
+        all.sort_unstable();
+        all
     }
 
     /// Numbers about all jobs.

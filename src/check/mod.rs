@@ -15,6 +15,7 @@ mod progress;
 mod rc1;
 mod report;
 mod restore;
+mod segments;
 mod verify;
 
 use std::ffi::OsString;
@@ -64,6 +65,7 @@ fn act(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
             restore::restore(backup, &options.file, separate.as_deref(), terminal)
         }
         Action::ToRc1 { output } => convert::to_rc1(&options.file, output, terminal),
+        Action::Inline { output } => convert::inline(&options.file, output, terminal),
         Action::FromRc1 { output } => convert::from_rc1(&options.file, output, terminal),
         Action::Verify if files::is_single(&options.file) && options::is_rc1(&options.file)? => {
             rc1::verify(options, terminal)

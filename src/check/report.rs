@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::bytes;
 use super::jobs::{Counts, Jobs};
+use super::segments::Segments;
 use crate::aof::{Damage, Summary};
 use crate::types::{UnixMillis, counted};
 
@@ -15,6 +16,7 @@ pub(super) struct Report {
     /// Why reading ended early.
     pub(super) error: Option<String>,
     pub(super) jobs: Jobs,
+    pub(super) segments: Segments,
     pub(super) now: UnixMillis,
 }
 
@@ -23,7 +25,10 @@ const QUEUES_SHOWN: usize = 20;
 
 impl Report {
     pub(super) fn is_valid(&self) -> bool {
-        self.found.damage_count == 0 && self.found.tails.is_empty() && self.error.is_none()
+        self.found.damage_count == 0
+            && self.found.tails.is_empty()
+            && self.error.is_none()
+            && self.segments.lost.is_empty()
     }
 
     /// Lines for people, the verdict last.
@@ -49,6 +54,9 @@ impl Report {
         for Damage { file, at, len } in &self.found.tails {
             lines.push(format!("CUT OFF: {file}: {} behind offset {at} are no record", bytes(*len)));
         }
+        for ((file, fault), bodies) in &self.segments.damaged {
+            lines.push(format!("DAMAGED: {file}: {} {fault}", counted(*bodies, "body is", "bodies are")));
+        }
         lines.extend(self.summary());
         lines.extend(self.error.iter().map(|error| format!("ERROR: {error}")));
         lines.push(if self.is_valid() { "AOF is valid" } else { "AOF is not valid" }.to_owned());
@@ -72,6 +80,10 @@ impl Report {
             totals.largest_body,
             self.ages(&totals)
         ));
+        if let Segments { count: count @ 1.., bytes: size, bodies, .. } = self.segments {
+            let (bodies, count) = (counted(bodies, "body", "bodies"), counted(count, "segment", "segments"));
+            lines.push(format!("spilled: {bodies} in {count} of {}", bytes(size)));
+        }
         let queues = self.jobs.by_queue(self.now);
         for (name, counts) in queues.iter().take(QUEUES_SHOWN) {
             lines.push(format!(
@@ -124,6 +136,14 @@ impl Report {
             "cut_off": self.found.tails.iter().map(damage).collect::<Vec<_>>(),
             "jobs": self.counts(&self.jobs.totals(self.now)),
             "queues": queues,
+            "spilled": {
+                "bodies": self.segments.bodies,
+                "segments": self.segments.count,
+                "bytes": self.segments.bytes,
+                "damaged": self.segments.damaged.iter()
+                    .map(|((file, fault), bodies)| json!({"file": file, "fault": fault, "bodies": bodies}))
+                    .collect::<Vec<_>>(),
+            },
         })
     }
 

@@ -79,6 +79,11 @@ impl CommandSpec {
         self.name == "addjob"
     }
 
+    /// Whether it may add jobs with bodies of the client's.
+    pub(crate) fn brings_bodies(&self) -> bool {
+        matches!(self.name, "addjob" | "addjobs" | "exec")
+    }
+
     /// Whether it is GETJOB, whose reply hands jobs over.
     pub fn fetches_jobs(&self) -> bool {
         self.name == "getjob"

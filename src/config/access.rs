@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(get(&config, "MAXMEMORY-P*"), owned(&[("maxmemory-policy", "acks")]));
         assert_eq!(get(&config, "save"), owned(&[("save", "")]));
         assert_eq!(get(&config, "databases"), []);
-        assert_eq!(get(&config, "s*").len(), 2);
+        assert_eq!(get(&config, "s*").len(), 3);
     }
 
     #[test]

@@ -227,6 +227,10 @@ parameters! {
         /// With no, repair it first with disque-check-aof --fix.
         AofLoadTruncated = "aof-load-truncated", aof_load_truncated: bool = true, AtRunTime;
 
+        /// The disk space for job bodies that do not fit in memory; 0 keeps all bodies in memory.
+        /// With appendonly yes, bodies move to files NAME.N.bodies while over half of maxmemory is in use.
+        SpillMaxBytes = "spill-max-bytes", spill_max_bytes: ByteSize = ByteSize(100 << 30), AtRunTime;
+
         /// At the next start only, load the AOF regardless of appendonly, and queue all waiting jobs at once.
         /// For a planned restart: set it, then run CONFIG REWRITE and SHUTDOWN REWRITE-AOF.
         AofEnqueueJobsOnce = "aof-enqueue-jobs-once", aof_enqueue_jobs_once: bool = false, AtRunTime;

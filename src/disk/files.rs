@@ -24,6 +24,16 @@ impl OsFiles {
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
+
+    pub(super) fn open_directory(&self) -> io::Result<File> {
+        File::open(&self.dir)
+    }
+
+    /// How much of the file system this process may still fill.
+    pub(super) fn free_bytes(&self) -> io::Result<u64> {
+        let figures = rustix::fs::statvfs(&self.dir)?;
+        Ok(figures.f_bavail.saturating_mul(figures.f_frsize))
+    }
 }
 
 impl FileLayer for OsFiles {
@@ -76,6 +86,6 @@ impl FileLayer for OsFiles {
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
-        File::open(&self.dir)?.sync_all()
+        self.open_directory()?.sync_all()
     }
 }

@@ -12,6 +12,8 @@ use crate::aof::{FileLayer, LogFile, Origin, Rewriter, SyncTask};
 pub(super) enum Errand {
     /// Make a log and begin the base that goes with it; the loop is told.
     Begin { number: u64, log: Origin, base: Origin, incremental_sync: bool },
+    /// Whether the records of the next files may refer to segments.
+    AllowReferences(bool),
     /// Append frames to the base.
     Base(Vec<u8>),
     /// The base is whole.
@@ -34,6 +36,7 @@ pub(super) fn run<L: FileLayer>(
                 failed = begun.is_err();
                 shared.tell(begun.map_or_else(Event::Failed, Event::Begun));
             }
+            Errand::AllowReferences(allows) => rewriter.allow_references(allows),
             Errand::Base(bytes) => {
                 shared.base_written(bytes.len());
                 if failed {

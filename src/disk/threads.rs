@@ -265,6 +265,11 @@ where
         self.errand(Errand::Begin { number, log, base, incremental_sync });
     }
 
+    /// Chooses the format of the next rewrite.
+    pub(crate) fn allow_references(&self, allows: bool) {
+        self.errand(Errand::AllowReferences(allows));
+    }
+
     /// Appends frames to the base.
     pub fn write_base(&self, bytes: Vec<u8>) {
         self.shared.base_backlog.fetch_add(bytes.len(), Ordering::Relaxed);

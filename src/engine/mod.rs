@@ -30,6 +30,8 @@ mod replication;
 mod restore_tests;
 mod router;
 mod runtime;
+#[doc(hidden)]
+pub mod spill;
 mod store;
 mod view;
 
@@ -302,7 +304,11 @@ impl Engine {
             | Request::QPeek { .. }
             | Request::QStat { .. }
             | Request::QScan { .. }
-            | Request::JScan { .. } => self.query(request, out),
+            | Request::JScan { .. } => {
+                let reply = self.query(request, out);
+                self.store.show_bodies(&reply, out);
+                reply
+            }
         };
         out.reply(client, reply);
     }

@@ -31,7 +31,7 @@ pub(crate) struct Slack {
     /// The most that was in use since memory was given back last.
     peak: u64,
     is_full_of_gaps: bool,
-    /// Jobs were left at the last time, and may have kept many pages that their own bytes do not tell of.
+    /// Whether jobs remained when memory was last given back. A few scattered jobs can pin many pages.
     had_jobs: bool,
     emptying: Option<Emptying>,
 }
@@ -58,6 +58,14 @@ impl Slack {
         }
     }
 
+    /// Gives back free memory that the count in use does not show, as when records have taken the place of spilled bodies.
+    pub(crate) fn give_back_gaps(&mut self, resident: u64, used: u64) {
+        let free = resident.saturating_sub(used);
+        if free > MUCH && self.emptying.is_none() {
+            self.emptying = Some(Emptying::new(free));
+        }
+    }
+
     /// How long the loop may sleep before more is given back.
     pub(crate) fn pause(&self) -> Option<Duration> {
         self.emptying.is_some().then_some(PAUSE)
@@ -72,8 +80,7 @@ impl Slack {
             }
             self.emptying = None;
         } else if self.peak - bytes > MUCH {
-            let to_take = ((self.peak - bytes) / BLOCK as u64) as usize;
-            self.emptying = Some(Emptying { to_take, blocks: Vec::new() });
+            self.emptying = Some(Emptying::new(self.peak - bytes));
             self.peak = bytes;
             return;
         } else {
@@ -87,6 +94,10 @@ impl Slack {
 }
 
 impl Emptying {
+    fn new(bytes: u64) -> Emptying {
+        Emptying { to_take: (bytes / BLOCK as u64) as usize, blocks: Vec::new() }
+    }
+
     /// Takes, empties and returns blocks for a while. True if none is left.
     fn go_on(&mut self, begin: Instant) -> bool {
         while begin.elapsed() < SLICE {

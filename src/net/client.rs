@@ -242,6 +242,8 @@ impl Client {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let count = self.output.slices(&mut slices);
             let result = match &slices[..count] {
+                // A body has not been read yet.
+                [] => break,
                 [one] => self.stream.write(one),
                 many => self.stream.write_vectored(many),
             };

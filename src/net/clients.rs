@@ -166,7 +166,7 @@ impl Clients {
     /// A reply for a connection that is gone has nowhere to go.
     pub(crate) fn reply(&mut self, id: ClientId, reply: &Reply, effects: &Effects, acting: u32, port: u16) {
         if let Reply::JobAndWorker(job) = reply {
-            return self.reply_with_worker(id, job, acting);
+            return self.reply_with_worker(id, job, effects, acting);
         }
         self.answer(id, acting, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
@@ -179,11 +179,13 @@ impl Clients {
 
     /// Writes a job with the connection that has it, which the engine does not know.
     #[cold]
-    fn reply_with_worker(&mut self, id: ClientId, job: &JobDetails, acting: u32) {
+    fn reply_with_worker(&mut self, id: ClientId, job: &JobDetails, effects: &Effects, acting: u32) {
         let worker = self.worker_of(job);
         self.answer(id, acting, |client| {
             let protocol = client.protocol;
-            move |output: &mut Output| reply::job_and_worker(job, worker.as_ref(), protocol, output)
+            move |output: &mut Output| {
+                reply::job_and_worker_with(job, worker.as_ref(), effects, protocol, output)
+            }
         });
     }
 

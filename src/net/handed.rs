@@ -77,6 +77,11 @@ impl Handed {
         self.jobs.iter().rev().map(|delivery| (delivery.job, delivery.at))
     }
 
+    /// The jobs whose replies the system has not taken over in full.
+    pub(crate) fn unsent(&self) -> impl Iterator<Item = HandedJob> {
+        self.jobs.iter().rev().take_while(|delivery| delivery.end > self.written).map(|delivery| delivery.job)
+    }
+
     /// Jobs were written to the output, of which `waiting` bytes wait for the system.
     pub(crate) fn hand(&mut self, rows: &[JobRow], waiting: usize, now: UnixMillis) {
         let end = self.written + waiting as u64;

@@ -23,6 +23,8 @@ pub(crate) enum Said {
     RefusedAsDuplicate,
     Unconfirmed,
     RefusedAsUnconfirmed,
+    SegmentNotWritten,
+    Unreadable,
     Distrusted,
 }
 

@@ -27,6 +27,7 @@ mod nodes_file;
 mod notify;
 mod operator;
 mod parting;
+mod perform;
 mod process;
 mod rights;
 mod secrets;
@@ -35,6 +36,7 @@ mod server;
 mod shell;
 mod sight;
 mod signals;
+mod spill;
 mod stream;
 mod tls;
 mod tokens;
@@ -257,7 +259,7 @@ fn assemble(
     saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, &waker).map_err(ServeError::Listen)?;
-    let load = aof::Load::open(&config, now).map_err(ServeError::Aof)?;
+    let load = aof::Load::open(&config, None, now).map_err(ServeError::Aof)?;
     let mut operator = Operator::new(&config, now, log, run_id);
     operator.config_path = config_path;
     Ok(Parts {

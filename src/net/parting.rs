@@ -42,7 +42,10 @@ impl Server {
             Leaving::Unsuspicious => Leaving::of(error.as_ref(), client.is_parting),
             known => known,
         };
-        let lost = client.handed.lost(leaving, self.now);
+        let mut lost = client.handed.lost(leaving, self.now);
+        for unread in client.output.failed_bodies() {
+            lost.extract_if(.., |job| job.id == unread.job()).for_each(|job| self.postpone_unread(&job));
+        }
         if !lost.is_empty() {
             tracing::debug!(peer = client.about.peer, jobs = lost.len(), "Jobs did not reach their worker");
             self.step(Input::NotReached { jobs: &lost }, u32::MAX);

@@ -14,7 +14,7 @@ use mio::{Events, Poll, Waker};
 
 use super::allocator::Slack;
 use super::aof::{Aof, AofError, Load};
-use super::bus::{self, Bus, BusListener, Carrier, Resolver};
+use super::bus::{self, Bus, BusListener, Resolver};
 use super::certificates::Certificates;
 use super::client::Closing;
 use super::clients::Clients;
@@ -26,16 +26,14 @@ use super::listener::Listener;
 use super::lookups::Lookups;
 use super::nodes_file::NodesFile;
 use super::operator::Operator;
-use super::process::os_text;
-use super::sight;
 use super::signals::{Signal, Signals};
+use super::spill::Spill;
 use super::tls::Acceptor;
 use super::tokens::{self, Source};
 use crate::acl::{Right, Users};
-use crate::bus::Message;
 use crate::command::CommandTable;
 use crate::config::Configuration;
-use crate::engine::{Control, Effect, Effects, Engine, Input, Outgoing, Reply};
+use crate::engine::{Control, Effects, Engine, Input};
 use crate::types::{Millis, UnixMillis};
 
 /// Everything that runs on the loop's thread.
@@ -56,6 +54,7 @@ pub(crate) struct Server {
     pub(super) nodes_file: NodesFile,
     pub(super) operator: Operator,
     pub(super) aof: Aof,
+    pub(super) spill: Spill,
     pub(super) http: Option<Mailbox>,
     pub(super) guard: Guard,
     pub(super) users: Users,
@@ -79,7 +78,7 @@ pub(crate) struct Server {
     pub(super) paused_until: Option<UnixMillis>,
     next_housekeeping: UnixMillis,
     next_memory_report: UnixMillis,
-    slack: Slack,
+    pub(super) slack: Slack,
     /// Why the loop is to end.
     pub(super) ending: Option<Ending>,
 }
@@ -161,6 +160,7 @@ impl Server {
             nodes_file: parts.nodes_file,
             operator: parts.operator,
             aof: Aof::loading(parts.load),
+            spill: Spill::default(),
             http: parts.http,
             guard: Guard::new(&parts.config),
             users: Users::default(),
@@ -239,6 +239,7 @@ impl Server {
         self.housekeeping();
         self.walk_on();
         self.run_http_calls();
+        self.spill_turn();
         self.submit_records();
         self.flush_dirty();
         self.release_held();
@@ -255,7 +256,7 @@ impl Server {
         let seeds = self.resolver.as_ref().and_then(Resolver::next_deadline);
         let others = [self.bus.next_deadline(), seeds, self.aof.next_rewrite(), self.nodes_file.next_retry()];
         let next = [self.engine.next_deadline(), self.paused_until, housekeeping, self.guard.next_deadline()];
-        let more = [self.next_certificate_check(), self.lookups.next_deadline()];
+        let more = [self.next_certificate_check(), self.lookups.next_deadline(), self.next_spill_deadline()];
         let next = next.into_iter().chain(others).chain(more).flatten().min();
         let until = next.map(|next| {
             self.clock.tick();
@@ -386,77 +387,6 @@ impl Server {
         self.perform(acting);
     }
 
-    /// Performs the effects at hand, in order.
-    pub(super) fn perform(&mut self, acting: u32) {
-        let mut unsaved: Option<String> = None;
-        let hold = self.aof.append(&self.effects);
-        self.clients.hold = hold;
-        let holds = !hold.is_none();
-        let mut header = None;
-        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
-        for effect in self.effects.iter() {
-            match (effect, &unsaved) {
-                // Nobody is told OK about a change that a restart would forget.
-                (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
-                    self.clients.reply_failure(*client, why, acting);
-                }
-                // Nor is another node told that tombstones are stored.
-                (Effect::Send { message: Outgoing::Other(message), .. }, Some(_))
-                    if matches!(**message, Message::Kept { question: 0, whole: true, .. }) => {}
-                (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
-                    self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
-                    self.lookups.take_answer(*question, piece, self.now);
-                }
-                (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
-                    self.clients.reply_hello(*client, (me, nodes), &self.bus.members, &self.config, acting);
-                }
-                (Effect::Reply { client, reply: Reply::Words(rows) }, _)
-                    if let Some(right) = self.listing =>
-                {
-                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
-                    let reply = sight::narrowed_rows(rows, user, right);
-                    self.clients.reply(*client, &reply, &self.effects, acting, self.config.client_port());
-                }
-                (Effect::Reply { client, reply }, _) if sight::may_tell_of_others(reply) => {
-                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
-                    let narrowed = sight::narrowed(reply, user, &self.engine);
-                    let reply = narrowed.as_ref().unwrap_or(reply);
-                    self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());
-                }
-                (Effect::Reply { client, reply }, _) => {
-                    self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());
-                }
-                (Effect::Send { to, message }, _) => {
-                    let promises = message.is_promise();
-                    let message = self.effects.message(message);
-                    let header = header.get_or_insert_with(|| self.engine.header());
-                    if holds && promises {
-                        self.aof.hold_back(hold, *to, &message);
-                    } else {
-                        self.bus.send(*to, header, &message, by);
-                    }
-                }
-                (Effect::OpenLink { link, address }, _) => self.bus.open_link(*link, *address, by),
-                (Effect::CloseLink { link }, _) => self.bus.close_link(*link, by),
-                (Effect::PeerFeatures { link, features }, _) => self.bus.set_features(*link, *features),
-                (Effect::SaveNodes(conf), _) => {
-                    let saved = if conf.nodes.is_empty() {
-                        self.nodes_file.store_changes(&conf.policies, &self.engine, self.now)
-                    } else {
-                        self.bus.members.update(conf);
-                        self.nodes_file.save(conf, self.now)
-                    };
-                    self.nodes_file.await_sync(acting);
-                    if let Err(error) = saved {
-                        tracing::error!(%error, "cannot save the node table");
-                        unsaved =
-                            Some(format!("ERR error saving the cluster node config: {}", os_text(&error)));
-                    }
-                }
-            }
-        }
-    }
-
     /// Writes all output, and closes who is to be closed: the one place where anything leaves. Other nodes come first,
     /// since clients wait for what these answer.
     pub(super) fn flush_dirty(&mut self) {
@@ -493,11 +423,15 @@ impl Server {
                     self.operator.traffic.count_output(written);
                 }
                 let done = client.output.is_empty() && !client.stream.has_unsent();
-                if client.closing == Closing::Now {
+                let unread = client.output.next_spilled();
+                if client.closing == Closing::Now || unread.is_some_and(|body| body.failure().is_some()) {
                     self.close_now(slot);
                 } else if client.closing == Closing::AfterReply && done && client.awaiting.is_empty() {
                     self.part(slot);
                 } else if !done || client.over_soft_limit.is_some() {
+                    if unread.is_some() {
+                        self.spill.reads.client_waits(slot, self.now);
+                    }
                     self.check_output_limit(slot);
                 }
             }
@@ -513,11 +447,16 @@ impl Server {
         if self.paused_until.is_some_and(|until| until <= self.now) {
             self.paused_until = None;
             tracing::info!("Clients are no longer paused");
-            for slot in self.clients.slots() {
-                let client = self.clients.acting(slot);
-                if client.readable || !client.input.is_empty() || client.read_closed {
-                    self.clients.mark_resume(slot);
-                }
+            self.resume_held_clients();
+        }
+    }
+
+    pub(super) fn resume_held_clients(&mut self) {
+        for slot in self.clients.slots() {
+            let client = self.clients.acting(slot);
+            if client.readable || !client.input.is_empty() || client.read_closed || client.reader.has_begun()
+            {
+                self.clients.mark_resume(slot);
             }
         }
     }

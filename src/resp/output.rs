@@ -2,12 +2,14 @@
 //!
 //! Invariants:
 //! * `sent` is at most the length of the first block, or of `tail` when there is no block before it;
-//! * no block is empty;
+//! * no block is empty, and nothing is sent beyond a body that has not been read;
 //! * nothing of `tail` has been sent while there are blocks before it.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::Arc;
+
+use crate::types::PendingBody;
 
 /// Capacity up to which a drained buffer is kept for the next reply; larger ones are given back. Replies are
 /// mostly far below it, and ten thousand connections that were once busy must not hold ten thousand peaks.
@@ -37,13 +39,24 @@ pub struct Output {
 enum Block {
     Own(Vec<u8>),
     Shared(Arc<Vec<u8>>),
+    /// Its length is known, and its bytes come from the disk.
+    Spilled(PendingBody),
 }
 
 impl Block {
-    fn bytes(&self) -> &[u8] {
+    fn bytes(&self) -> Option<&[u8]> {
         match self {
-            Block::Own(bytes) => bytes,
-            Block::Shared(bytes) => bytes,
+            Block::Own(bytes) => Some(bytes),
+            Block::Shared(bytes) => Some(bytes),
+            Block::Spilled(body) => body.bytes(),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Block::Own(bytes) => bytes.len(),
+            Block::Shared(bytes) => bytes.len(),
+            Block::Spilled(body) => body.wanted(),
         }
     }
 }
@@ -69,6 +82,31 @@ impl Output {
         self.blocks.push_back(Block::Shared(block));
     }
 
+    /// Appends a body that may not have been read yet. What follows it waits until it has.
+    pub(crate) fn push_spilled(&mut self, body: PendingBody) {
+        self.close_tail();
+        self.blocks_len += body.wanted();
+        self.blocks.push_back(Block::Spilled(body));
+    }
+
+    /// The spilled body that is to be sent next, whether it has been read or not.
+    pub(crate) fn next_spilled(&self) -> Option<&PendingBody> {
+        if let Some(Block::Spilled(body)) = self.blocks.front() { Some(body) } else { None }
+    }
+
+    /// The spilled bodies that could not be read.
+    pub(crate) fn failed_bodies(&self) -> impl Iterator<Item = &PendingBody> {
+        self.blocks.iter().filter_map(|block| match block {
+            Block::Spilled(body) if body.failure().is_some() => Some(body),
+            _ => None,
+        })
+    }
+
+    /// Whether nothing can be sent because a body has not been read.
+    pub(crate) fn awaits_read(&self) -> bool {
+        self.next_spilled().is_some_and(|body| !body.is_complete())
+    }
+
     /// Number of bytes still to be sent.
     pub fn len(&self) -> usize {
         self.blocks_len + self.tail.len() - self.sent
@@ -91,7 +129,8 @@ impl Output {
 
     /// Fills `into` with the next output to send and returns how many slices it used.
     pub fn slices<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
-        let blocks = self.blocks.iter().map(Block::bytes).chain([&self.tail[..]]);
+        let blocks =
+            self.blocks.iter().map(Block::bytes).chain([Some(&self.tail[..])]).map_while(|bytes| bytes);
         let mut skip = self.sent;
         let pending =
             blocks.map(|bytes| &bytes[std::mem::take(&mut skip)..]).filter(|bytes| !bytes.is_empty());
@@ -108,7 +147,7 @@ impl Output {
         assert!(len <= self.len(), "more bytes sent than there were");
         self.sent += len;
         while let Some(first) = self.blocks.front() {
-            let first_len = first.bytes().len();
+            let first_len = first.len();
             if self.sent < first_len {
                 return;
             }
@@ -131,7 +170,11 @@ impl Output {
         if self.blocks.is_empty() && self.sent == 0 {
             return self.tail;
         }
-        let blocks = self.blocks.iter().map(Block::bytes).chain([&self.tail[..]]);
+        let blocks = self
+            .blocks
+            .iter()
+            .map(|block| block.bytes().expect("its bodies are read"))
+            .chain([&self.tail[..]]);
         blocks.flatten().skip(self.sent).copied().collect()
     }
 
@@ -203,6 +246,21 @@ mod tests {
         assert_eq!(pending(&output, 8), b"wothree");
         output.consume(7);
         assert_eq!((output.is_empty(), output.blocks(), Arc::strong_count(&block)), (true, 0, 1));
+    }
+
+    #[test]
+    fn nothing_passes_a_body_that_is_not_read() {
+        let at = crate::types::SpilledBody { segment: 1, offset: 16, len: 3 };
+        let body = PendingBody::whole(crate::types::JobId::from_bytes([0; 24]), at);
+        let mut output = Output::new();
+        output.bytes_mut().extend_from_slice(b"one");
+        output.push_spilled(body.clone());
+        output.bytes_mut().extend_from_slice(b"three");
+        assert_eq!((output.len(), pending(&output, 8)), (11, b"one".to_vec()));
+        output.consume(3);
+        assert!(output.awaits_read() && pending(&output, 8).is_empty());
+        body.complete(Ok(b"two".to_vec()));
+        assert_eq!((output.awaits_read(), pending(&output, 8)), (false, b"twothree".to_vec()));
     }
 
     #[test]

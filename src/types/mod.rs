@@ -15,6 +15,8 @@ mod filter;
 pub(crate) mod glob;
 mod job_id;
 mod job_image;
+#[cfg(feature = "server")]
+mod kept_job;
 pub mod limits;
 #[cfg(feature = "server")]
 mod memory_parts;
@@ -22,6 +24,7 @@ mod node;
 pub(crate) mod policy;
 mod search;
 mod spelling;
+mod spilled;
 pub(crate) mod text;
 mod time;
 pub(crate) mod tls_advice;
@@ -42,9 +45,13 @@ pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};
 #[cfg(feature = "server")]
+pub(crate) use kept_job::{KeptJob, inline_retained_body, spill_retained_body};
+#[cfg(feature = "server")]
 pub(crate) use memory_parts::MemoryParts;
 pub use node::{NodeId, NodeIndex, NodeSet};
 pub use policy::{HybridClock, PolicyRow, Stamp};
 pub use search::{FoundJob, JobSearch, Piece, Place};
 pub(crate) use spelling::nearest;
+pub use spilled::{PendingBody, ReadFailure, SpilledBody};
+pub(crate) use spilled::{SpillFacts, SpillState};
 pub use time::{Ctime, DurationError, Millis, Span32, UnixMillis, parse_instant};

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU64};
 
 use crate::budget::tries;
+use crate::spilling::Spilling;
 use disque::engine::{
     AddJob, ClientId, ClusterRequest, Effect, Effects, Engine, EngineSettings, Failure, GetJob, Input, JScan,
     JScanReply, JobDetails, JobState, JobStates, QScan, Reply, Request, ScanBudget, Seed, With,
@@ -84,6 +85,7 @@ struct Run {
     /// All replies with their time, and all effects as they are.
     replies: Vec<(u64, ClientId, Answer)>,
     raw: Vec<String>,
+    spilling: Option<Spilling>,
 }
 
 impl Run {
@@ -110,6 +112,7 @@ impl Run {
             busy_at: 0,
             replies: Vec::new(),
             raw: Vec::new(),
+            spilling: None,
         }
     }
 
@@ -233,6 +236,9 @@ impl Run {
     /// Holds the effects of one call against what the model says is answered at once; then what follows must be
     /// the service of clients that waited.
     fn compare(&mut self, mut expected: Answers) -> Result<(), String> {
+        if let Some(spilling) = &mut self.spilling {
+            spilling.after_step(&mut self.engine, UnixMillis(self.now), &mut self.effects);
+        }
         let mut actual: Answers = Vec::new();
         for effect in self.effects.iter() {
             self.raw.push(format!("{} {effect:?}", self.now));
@@ -422,7 +428,7 @@ fn answer(reply: &Reply, effects: &Effects) -> Answer {
         Reply::NoJob => Answer::NoJob,
         Reply::NoSuchJob => Answer::NoSuchJob,
         Reply::NoSuchQueue => Answer::NoSuchQueue,
-        Reply::Job(job) => job_answer(job),
+        Reply::Job(job) => job_answer(job, effects),
         Reply::Queue(queue) => {
             let ages = (queue.age.0, queue.idle.0);
             let moves = (queue.jobs_in, queue.jobs_out);
@@ -446,8 +452,9 @@ fn answer(reply: &Reply, effects: &Effects) -> Answer {
     }
 }
 
-fn job_answer(job: &JobDetails) -> Answer {
-    let (Some(queue), Some(body), Some(awake)) = (&job.queue, &job.body, job.next_awake) else {
+fn job_answer(job: &JobDetails, effects: &Effects) -> Answer {
+    let body = job.body.as_ref().map(|body| body.bytes()).or_else(|| effects.shown_body(&job.id)?.bytes());
+    let (Some(queue), Some(body), Some(awake)) = (&job.queue, body, job.next_awake) else {
         return Answer::Other(format!("{job:?}"));
     };
     if job.replicate != 1 || job.nodes_delivered.len() != 1 || !job.nodes_confirmed.is_empty() {
@@ -456,7 +463,7 @@ fn job_answer(job: &JobDetails) -> Answer {
     let row = Row {
         queue: queue.to_vec(),
         id: job.id,
-        body: body.bytes().to_vec(),
+        body: body.to_vec(),
         nacks: job.nacks,
         additional: job.additional_deliveries,
     };
@@ -466,7 +473,11 @@ fn job_answer(job: &JobDetails) -> Answer {
 }
 
 fn run(turns: &[Turn], wakes: Wakes) -> Result<Run, TestCaseError> {
-    let mut run = Run::new(wakes);
+    play(turns, Run::new(wakes))
+}
+
+fn play(turns: &[Turn], mut run: Run) -> Result<Run, TestCaseError> {
+    let wakes = run.wakes;
     for (number, turn) in turns.iter().enumerate() {
         run.turn(turn)
             .map_err(|why| TestCaseError::fail(format!("{wakes:?}, turn {number}, {turn:?}: {why}")))?;
@@ -487,6 +498,9 @@ proptest! {
         let asked = run(&turns, Wakes::WhenAskedFor)?;
         let again = run(&turns, Wakes::WhenAskedFor)?;
         prop_assert_eq!(&asked.raw, &again.raw, "the same inputs give the same effects");
+        let mut spilled = Run::new(Wakes::WhenAskedFor);
+        spilled.spilling = Some(Spilling::start(&mut spilled.engine, UnixMillis(START)));
+        prop_assert_eq!(&asked.replies, &play(&turns, spilled)?.replies, "spilling every body changes nothing");
         let often = run(&turns, Wakes::AllTheTime)?;
         if !asked.model.had_a_choice {
             prop_assert_eq!(&asked.replies, &often.replies, "extra wake-ups change nothing");

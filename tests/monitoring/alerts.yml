@@ -105,6 +105,10 @@ tests:
       - { series: 'disque_memory_max_bytes{instance="unlimited"}', values: 0x60 }
       - { series: 'disque_memory_used_bytes{instance="unlimited"}', values: 500x60 }
       - { series: 'disque_connections_rejected_total{instance="a"}', values: 0x20 1+1x40 }
+      - { series: 'disque_spill_max_bytes{instance="a"}', values: 100x60 }
+      - { series: 'disque_spill_disk_bytes{instance="a"}', values: 50x20 90x40 }
+      - { series: 'disque_spill_blocked{instance="a"}', values: 0x20 1x40 }
+      - { series: 'disque_spill_corrupt_bodies_total{instance="a"}', values: 0x50 1x10 }
       - { series: 'process_max_fds{job="disque",instance="a"}', values: 100x60 }
       - { series: 'process_open_fds{job="disque",instance="a"}', values: 50x20 95x40 }
       - { series: 'disque_loop_turn_seconds_bucket{instance="a",le="0.01"}', values: 0+100x20 2000x40 }
@@ -120,6 +124,9 @@ tests:
           - { labels: '{alertname="DisqueDown"}', value: 1 }
           - { labels: '{alertname="DisqueAofFailing"}', value: 1 }
           - { labels: '{alertname="DisqueAofRewriteFailed"}', value: 1 }
+          - { labels: '{alertname="DisqueSpillNearLimit"}', value: 1 }
+          - { labels: '{alertname="DisqueSpillBlocked"}', value: 1 }
+          - { labels: '{alertname="DisqueSpillDamaged"}', value: 1 }
           - { labels: '{alertname="DisqueNodeFailing"}', value: 1 }
           - { labels: '{alertname="DisqueNodeSuspected"}', value: 1 }
           - { labels: '{alertname="DisqueTooFewNodesForCopies"}', value: 1 }

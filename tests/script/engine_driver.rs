@@ -9,10 +9,17 @@ use disque::resp::{Next, Output, Protocol, RequestReader, Value, write};
 use disque::types::{NodeId, UnixMillis};
 
 use crate::Driver;
+use crate::spilling::Spilling;
 use crate::step::Setting;
 use crate::support;
 
+thread_local! {
+    /// How many spilled bodies the drivers of this test have read.
+    pub static BODIES_READ: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 pub struct EngineDriver {
+    spilling: Option<Spilling>,
     engine: Engine,
     settings: EngineSettings,
     now: UnixMillis,
@@ -35,7 +42,13 @@ impl EngineDriver {
         let settings = EngineSettings::default();
         let engine =
             Engine::new(settings.clone(), &disque::bus::NodesConf::alone(me, 7711), Seed([7; 32]), now);
-        EngineDriver { engine, settings, now, clients: BTreeMap::new(), next_client: 1 }
+        EngineDriver { engine, settings, now, clients: BTreeMap::new(), next_client: 1, spilling: None }
+    }
+
+    pub fn spilling() -> EngineDriver {
+        let mut driver = EngineDriver::new();
+        driver.spilling = Some(Spilling::start(&mut driver.engine, driver.now));
+        driver
     }
 
     fn client(&mut self, name: &str) -> &mut Client {
@@ -76,12 +89,16 @@ impl EngineDriver {
                 client.waits = true;
                 let mut effects = Effects::new();
                 self.engine.step(self.now, Input::Request { client: id, request }, &mut effects);
-                self.perform(&effects);
+                self.perform(&mut effects);
             }
         }
     }
 
-    fn perform(&mut self, effects: &Effects) {
+    fn perform(&mut self, effects: &mut Effects) {
+        if let Some(spilling) = &mut self.spilling {
+            spilling.after_step(&mut self.engine, self.now, effects);
+            BODIES_READ.set(BODIES_READ.get() + std::mem::take(&mut spilling.reads));
+        }
         let mut answered = Vec::new();
         for effect in effects.iter() {
             let Effect::Reply { client: id, reply } = effect else { continue };
@@ -137,7 +154,7 @@ impl Driver for EngineDriver {
         if let Some(client) = self.clients.remove(client) {
             let mut effects = Effects::new();
             self.engine.step(self.now, Input::ClientGone { client: client.id }, &mut effects);
-            self.perform(&effects);
+            self.perform(&mut effects);
         }
     }
 
@@ -153,7 +170,7 @@ impl Driver for EngineDriver {
         let mut effects = Effects::new();
         let control = Control::Settings(self.settings.clone());
         self.engine.step(self.now, Input::Control(control), &mut effects);
-        self.perform(&effects);
+        self.perform(&mut effects);
         Ok(())
     }
 
@@ -171,7 +188,7 @@ impl Driver for EngineDriver {
             self.now = self.now.max(at);
             let mut effects = Effects::new();
             self.engine.advance(self.now, &mut effects);
-            self.perform(&effects);
+            self.perform(&mut effects);
             self.engine.audit()?;
         }
         self.now = until;

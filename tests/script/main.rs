@@ -8,6 +8,11 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+#[path = "../support/sim_disk.rs"]
+mod sim_disk;
+#[path = "../support/spilling.rs"]
+mod spilling;
+
 mod engine_driver;
 mod pattern;
 mod server_driver;
@@ -149,6 +154,17 @@ fn run_all(wants: impl Fn(&Case) -> bool, mut driver: impl FnMut() -> Box<dyn Dr
 #[test]
 fn every_conversation_holds_on_the_engine() {
     run_all(|case| !case.needs_server, || Box::new(engine_driver::EngineDriver::new()));
+}
+
+/// Cases that set a memory limit count on bodies to fill it.
+#[test]
+fn every_conversation_holds_with_every_body_spilled() {
+    let sets_limit = |case: &Case| case.steps.iter().any(|step| matches!(step.action, Action::Settings(_)));
+    run_all(
+        |case| !case.needs_server && !sets_limit(case),
+        || Box::new(engine_driver::EngineDriver::spilling()),
+    );
+    assert!(engine_driver::BODIES_READ.get() > 100);
 }
 
 #[test]

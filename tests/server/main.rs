@@ -62,6 +62,8 @@ mod protocol;
 mod releases;
 mod rolling;
 mod secret;
+mod spill;
+mod spill_faults;
 mod startup;
 mod tenant_guides;
 mod tenants;

@@ -100,7 +100,8 @@ fn queues_and_evictable_jobs_vanish_without_memory_and_info_works() {
     assert_eq!(client.run("CONFIG SET maxmemory 1"), Value::ok());
     let begin = Instant::now();
     let refused = error(
-        "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it",
+        "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it. \
+         With appendonly yes, bodies spill to disk instead",
     );
     assert_eq!(client.run("ADDJOB q x 0"), refused);
     wait_until("the queues are gone", || info_number(&mut client, "registered_queues") == 0);
@@ -159,7 +160,8 @@ fn a_command_evicts_as_much_as_it_takes_to_be_run() {
     assert_eq!(client.run("CONFIG SET maxmemory-policy noeviction"), Value::ok());
     assert_eq!(client.run(&format!("CONFIG SET maxmemory {limit}")), Value::ok());
     let refused = error(
-        "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it",
+        "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it. \
+         With appendonly yes, bodies spill to disk instead",
     );
     assert_eq!(client.run("ADDJOB new x 0 REPLICATE 1"), refused, "nothing may be evicted");
     assert_eq!(info_number(&mut client, "registered_jobs"), JOBS as u64);

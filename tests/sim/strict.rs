@@ -17,6 +17,7 @@ use crate::simulator::strict::{Scenario, Selection, generate, model, run, shrink
 /// How many seeds run with faults, and with routine operations only.
 const SEEDS: u32 = 100;
 const ROUTINE_SEEDS: u32 = 50;
+const SPILL_SEEDS: u32 = 60;
 
 /// Scripts on which engine and model disagree, and the violation.
 const OPEN_SCRIPTS: [(&str, &str); 2] = [
@@ -55,6 +56,11 @@ fn guarantees_hold_under_bounded_faults() {
 #[test]
 fn guarantees_hold_under_routine_operations() {
     assert_seeds_pass(ROUTINE_SEEDS, &Selection { routine: true, ..Selection::default() }, "--routine ");
+}
+
+#[test]
+fn guarantees_hold_with_every_body_spilled() {
+    assert_seeds_pass(SPILL_SEEDS, &Selection { spill: true, ..Selection::default() }, "--spill ");
 }
 
 /// Each script is the minimal case of a defect that was fixed.

@@ -365,8 +365,9 @@ impl FileLayer for SimDisk {
         state.durable_names = state.names.clone();
         // What has no name any more can only be written to, and is never read again.
         let State { inodes, names, .. } = &mut *state;
+        let named: std::collections::BTreeSet<usize> = names.values().copied().collect();
         for (number, inode) in inodes.iter_mut().enumerate() {
-            if !names.values().any(|named| *named == number) {
+            if !named.contains(&number) {
                 *inode = Inode::default();
             }
         }

@@ -36,6 +36,29 @@ groups:
           summary: "{{ $labels.instance }} could not rewrite its AOF, which keeps growing."
           description: "A rewrite needs disk space for a second copy of the data. BGREWRITEAOF retries it."
 
+      - alert: DisqueSpillNearLimit
+        expr: disque_spill_disk_bytes / (disque_spill_max_bytes > 0) > 0.8
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The bodies on the disk of {{ $labels.instance }} take {{ $value | humanizePercentage }} of spill-max-bytes."
+          description: "Add workers, or raise spill-max-bytes. At the limit the memory fills, and new jobs are refused (OOM)."
+
+      - alert: DisqueSpillBlocked
+        expr: disque_spill_blocked == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot move bodies to disk, so its memory fills."
+          description: "spill_status in INFO persistence has the reason: spill-max-bytes, a full disk or failing writes."
+
+      - alert: DisqueSpillDamaged
+        expr: increase(disque_spill_corrupt_bodies_total[15m]) > 0 or increase(disque_spill_read_errors_total[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} found corrupt or unreadable bodies on its disk."
+          description: "The log names the jobs. Those with other replicas are restored. Check the disk, and replace the node if it is failing."
+
       - alert: DisqueNodeFailing
         expr: max without (instance) (disque_cluster_nodes{state="failing"}) > 0
         for: 1m

@@ -9,6 +9,7 @@ mod node;
 mod process;
 mod queue;
 mod schedules;
+mod spill;
 mod text;
 mod tls;
 
@@ -19,6 +20,7 @@ pub(crate) use memory::memory_metrics;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
 pub(crate) use schedules::schedule_metrics;
+pub(crate) use spill::spill_metrics;
 use text::Samples;
 pub(crate) use tls::tls_metrics;
 
@@ -90,6 +92,7 @@ pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
     node.chain([memory::PARTS, memory::EVICTED_RESULTS, schedules::REFUSED, tls::EXPIRY])
+        .chain(spill::FAMILIES.iter().map(|family| family.metric))
         .chain(process)
         .chain(queue::FAMILIES.iter().map(|family| family.metric))
         .chain([DEAD_LETTER_QUEUE])

@@ -60,6 +60,7 @@ fn answer() -> String {
         + &memory_metrics(&crate::types::MemoryParts::default())
         + &schedule_metrics(1)
         + &tls_metrics(Some(crate::types::UnixMillis(1_800_000_000_000)))
+        + &spill_metrics(&crate::types::SpillFacts::default())
         + &process_metrics(&process)
         + &queue_metrics(&[queue], Some(&QueueMetrics::default()))
         + &dead_letter_queue_metrics(["failed"].into_iter())

@@ -2,14 +2,14 @@
 //!
 //! Their order is frozen: some libraries read them by position. New fields may only be added at the end.
 
-use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
+use crate::engine::{Effects, GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, Pairs};
 use crate::types::{Body, Millis, NodeId, QueueFigures, UnixMillis};
 
 /// SHOW: 15 pairs, then those extras that the job has. The body is not copied if it is long.
-pub(super) fn job(job: &JobDetails, protocol: Protocol, out: &mut Output) {
-    job_with(job, &[], protocol, out);
+pub(super) fn job(job: &JobDetails, effects: &Effects, protocol: Protocol, out: &mut Output) {
+    job_with(job, &[], effects, protocol, out);
 }
 
 /// The connection that has a job.
@@ -25,6 +25,17 @@ pub struct WorkerFacts {
 
 /// SHOW … WORKER. Nobody knows the worker if its connection is closed.
 pub fn job_and_worker(job: &JobDetails, worker: Option<&WorkerFacts>, protocol: Protocol, out: &mut Output) {
+    job_and_worker_with(job, worker, &Effects::new(), protocol, out);
+}
+
+/// The same for a job whose body may be among the reads of these effects.
+pub(crate) fn job_and_worker_with(
+    job: &JobDetails,
+    worker: Option<&WorkerFacts>,
+    effects: &Effects,
+    protocol: Protocol,
+    out: &mut Output,
+) {
     let told = |value: fn(&WorkerFacts) -> Value| worker.map_or(Value::NullBulk, value);
     let fields = [
         ("in-flight", Value::Int(i64::from(job.in_flight))),
@@ -32,10 +43,16 @@ pub fn job_and_worker(job: &JobDetails, worker: Option<&WorkerFacts>, protocol: 
         ("worker-name", told(|worker| bulk(&worker.name))),
         ("delivered-at", told(|worker| count(worker.since.0))),
     ];
-    job_with(job, &fields, protocol, out);
+    job_with(job, &fields, effects, protocol, out);
 }
 
-fn job_with(job: &JobDetails, more: &[(&str, Value)], protocol: Protocol, out: &mut Output) {
+fn job_with(
+    job: &JobDetails,
+    more: &[(&str, Value)],
+    effects: &Effects,
+    protocol: Protocol,
+    out: &mut Output,
+) {
     let fields = job_fields(job);
     let bytes = out.bytes_mut();
     write::array(bytes, 2 * (fields.len() + 1 + job.extras.known().count() + more.len()));
@@ -45,6 +62,9 @@ fn job_with(job: &JobDetails, more: &[(&str, Value)], protocol: Protocol, out: &
     }
     write::bulk(bytes, b"body");
     match &job.body {
+        None if let Some(body) = effects.shown_body(&job.id).filter(|_| job.queue.is_some()) => {
+            super::spilled_bulk(body, out)
+        }
         None => write::null(bytes, protocol),
         Some(Body::Small(body)) => write::bulk(bytes, body),
         Some(Body::Shared(body)) => super::shared_bulk(body, out),

@@ -11,13 +11,14 @@ mod refusal;
 
 use std::net::IpAddr;
 
+pub(crate) use details::job_and_worker_with;
 pub use details::{WorkerFacts, job_and_worker};
 pub use refusal::refusal_text;
 
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::extras::{ENDED, GROUP, RESULT, TOKEN};
-use crate::types::{JobId, NodeId};
+use crate::types::{Body, JobId, NodeId, PendingBody};
 
 /// What the encoding of a reply depends on beside the reply.
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +67,8 @@ pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Ou
             }
         }
         Reply::Leaving(leaving) => write::status(bytes, if *leaving { b"yes" } else { b"no" }),
-        Reply::Job(job) => details::job(job, protocol, out),
-        Reply::JobAndWorker(job) => job_and_worker(job, None, protocol, out),
+        Reply::Job(job) => details::job(job, effects, protocol, out),
+        Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
         Reply::Queue(queue) => details::queue(queue).encode(protocol, bytes),
         // Nobody who reads replies of commands has asked for it.
         Reply::Piece { .. } => write::null(bytes, protocol),
@@ -82,7 +83,7 @@ pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Ou
         }
         Reply::JobScanAll { cursor, jobs } => {
             scan_head(*cursor, jobs.len(), bytes);
-            jobs.iter().for_each(|job| details::job(job, protocol, out));
+            jobs.iter().for_each(|job| details::job(job, effects, protocol, out));
         }
         Reply::Hello { me, nodes } => hello(me, nodes, &|_| None, ctx).encode(protocol, bytes),
         Reply::NodeId(id) => write::bulk(bytes, &id.text()),
@@ -113,9 +114,10 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
         }
         write::bulk(bytes, effects.queue(row));
         job_id(&row.id, bytes);
-        match effects.body(row) {
-            BodyRef::Inline(body) => write::bulk(bytes, body),
-            BodyRef::Shared(body) => shared_bulk(body, out),
+        match (effects.pending_body(row), effects.body(row)) {
+            (Some(body), _) => spilled_bulk(body, out),
+            (None, BodyRef::Inline(body)) => write::bulk(bytes, body),
+            (None, BodyRef::Shared(body)) => shared_bulk(body, out),
         }
         if is_plain {
             continue;
@@ -183,6 +185,17 @@ fn job_id(id: &JobId, out: &mut Vec<u8>) {
 fn shared_bulk(body: &std::sync::Arc<Vec<u8>>, out: &mut Output) {
     write::bulk_header(out.bytes_mut(), body.len());
     out.push_shared(body.clone());
+    out.bytes_mut().extend_from_slice(b"\r\n");
+}
+
+/// A bulk string whose bytes may still be on their way from the disk.
+#[inline(never)]
+fn spilled_bulk(body: &PendingBody, out: &mut Output) {
+    if let Some(bytes) = body.bytes().filter(|bytes| bytes.len() < Body::SHARED_FROM) {
+        return write::bulk(out.bytes_mut(), bytes);
+    }
+    write::bulk_header(out.bytes_mut(), body.wanted());
+    out.push_spilled(body.clone());
     out.bytes_mut().extend_from_slice(b"\r\n");
 }
 

@@ -59,10 +59,8 @@ pub(crate) fn add_jobs(
         Ok(draft) => draft,
         Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
     };
-    let jobs: Vec<JobIndex> = bodies
-        .into_iter()
-        .map(|body| store.make(Draft { body: body.into_body(), ..draft.clone() }))
-        .collect();
+    let jobs: Vec<JobIndex> =
+        bodies.into_iter().map(|body| store.make(Draft { body: body.into(), ..draft.clone() })).collect();
     if create::needs_others(store, &draft) && draft.replication != Replication::Async {
         return replicator.wait_for_batch(store, client, jobs, &draft, bytes, out);
     }

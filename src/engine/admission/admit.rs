@@ -7,6 +7,7 @@ use std::num::NonZeroU16;
 
 use super::origin::Origin;
 use super::targets;
+use crate::engine::api::body::JobBody;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::{GroupOrder, Rate};
 use crate::engine::api::reply::Refusal;
@@ -28,7 +29,7 @@ pub(crate) struct Spec<'a> {
     pub(crate) job: AddJob<'a>,
     /// The ID of a unique or derived job; others get a new one.
     pub(crate) id: Option<JobId>,
-    /// The job from which it follows.
+    /// The job from which it follows. If the body of that job is spilled, the new job gets the same reference.
     pub(crate) source: Option<JobIndex>,
     /// All jobs of the batch for which it is the model.
     pub(crate) batch: Option<Usage>,
@@ -76,6 +77,7 @@ pub(crate) fn admit(
     }
     let name = store.queues.find(job.queue);
     let policy = store.policy_by_name(name, job.queue);
+    let spilled = source.and_then(|source| store.jobs[source].body.spilled());
     let mut terms = terms(store, &job, &policy, source);
     let kept_here = origin == Origin::FanOut || !create::keeps_no_copies(store, terms.replicate);
     if source.is_none() {
@@ -83,7 +85,8 @@ pub(crate) fn admit(
         check_cluster(store, &job, &policy, &terms, kept_here)?;
     }
     if policy.says_more && origin.obeys_limits() {
-        store.check_tenants(&policy, usage_of(&job, batch), source)?;
+        let usage = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() });
+        store.check_tenants(&policy, usage_of(&job, usage.or(batch)), source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.rejects_when_full();
     if origin.obeys_limits() && (has_limit || policy.pause.input) {
@@ -110,7 +113,7 @@ pub(crate) fn admit(
         queue,
         ctime: source.map(|source| derived_ctime(store, source, origin)),
         reserves_room: has_limit && job.delay.is_zero(),
-        body: job.body.into_body(),
+        body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
         ttl: terms.ttl,
         delay: job.delay,
@@ -148,7 +151,11 @@ pub(crate) fn derived_job<'a>(
     queue: &'a [u8],
     extras: Extras<'static>,
 ) -> AddJob<'a> {
-    AddJob::plain(queue, BodyArg::Kept(store.jobs[source].body.clone()), extras)
+    AddJob::plain(
+        queue,
+        store.jobs[source].body.to_body().map_or(BodyArg::Borrowed(b""), BodyArg::Kept),
+        extras,
+    )
 }
 
 #[inline(always)]

@@ -1,14 +1,17 @@
 //! What the engine wants done.
 
+mod spilled;
+
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::body::JobBody;
 use super::input::{ClientId, LinkId, PeerLinkId};
 use super::reply::{Refusal, Reply};
 use crate::aof::Record;
 use crate::bus::{Features, Message, NodesConf, Notice, Sibling};
-use crate::types::{Body, BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
+use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
 
 /// One thing to do. Effects stand in one list, and their order is part of the promise.
 #[derive(Debug)]
@@ -186,6 +189,8 @@ pub struct Effects {
     /// Error texts that say more than their refusals, by position in the list.
     explanations: Vec<(usize, String)>,
     appends_policies: bool,
+    /// `None` unless the step needs reads.
+    spilled: Option<Box<spilled::SpilledBodies>>,
 }
 
 /// Records for the append-only file, encoded.
@@ -239,6 +244,8 @@ struct Range {
 enum RowBody {
     Inline(Range),
     Shared(Arc<Vec<u8>>),
+    /// The index of its read.
+    Spilled(u32),
 }
 
 /// The rows of one reply, as a place in the list of all rows.
@@ -319,6 +326,9 @@ impl Effects {
         self.nodes.clear();
         self.bytes.clear();
         self.appended.clear();
+        if self.needs_reads() {
+            self.forget_reads();
+        }
         if self.bytes.capacity() + self.appended.bytes.capacity() > KEEP_BYTES {
             self.appended = Appended::default();
             self.bytes = Vec::new();
@@ -339,11 +349,12 @@ impl Effects {
         &self.bytes[row.queue.start as usize..][..row.queue.len as usize]
     }
 
-    /// The body of a job.
+    /// The body of a job. A spilled one is empty until its read has succeeded.
     pub fn body<'a>(&'a self, row: &'a JobRow) -> BodyRef<'a> {
         match &row.body {
             RowBody::Inline(at) => BodyRef::Inline(&self.bytes[at.start as usize..][..at.len as usize]),
             RowBody::Shared(bytes) => BodyRef::Shared(bytes),
+            RowBody::Spilled(read) => BodyRef::Inline(self.spilled_bytes(*read)),
         }
     }
 
@@ -377,7 +388,7 @@ impl Effects {
                 let jobs = &self.images[images.first as usize..][..images.len as usize];
                 Message::YourJobs { jobs: jobs.iter().map(|image| self.image(image)).collect() }
             }
-            Outgoing::Other(message) => (**message).clone(),
+            Outgoing::Other(message) => self.other_message(message),
         }
     }
 
@@ -406,6 +417,7 @@ impl Effects {
         match body {
             RowBody::Inline(at) => &self.bytes[at.start as usize..][..at.len as usize],
             RowBody::Shared(bytes) => bytes,
+            RowBody::Spilled(read) => self.spilled_bytes(*read),
         }
     }
 
@@ -465,12 +477,12 @@ impl Effects {
         &mut self,
         id: JobId,
         queue: &[u8],
-        body: &Body,
+        body: &JobBody,
         (nacks, additional_deliveries): (u16, u16),
         extras: &Extras<'_>,
     ) {
         let queue = self.add_bytes(queue);
-        let body = self.add_body(body);
+        let body = self.add_body(&id, body);
         let extras = self.add_bytes(extras.bytes());
         self.rows.push(JobRow { id, nacks, additional_deliveries, queue, body, extras });
     }
@@ -480,12 +492,12 @@ impl Effects {
         &mut self,
         fields: ImageFields,
         queue: &[u8],
-        body: &Body,
+        body: &JobBody,
         nodes: impl Iterator<Item = NodeId>,
         extras: &Extras<'static>,
     ) -> Image {
         let queue = self.add_bytes(queue);
-        let body = self.add_body(body);
+        let body = self.add_body(&fields.id, body);
         let start = self.nodes.len() as u32;
         self.nodes.extend(nodes);
         let nodes = Range { start, len: self.nodes.len() as u32 - start };
@@ -496,11 +508,11 @@ impl Effects {
     /// Adds jobs that are sent together with another one.
     pub(crate) fn add_siblings<'a>(
         &mut self,
-        jobs: impl Iterator<Item = (JobId, Ctime, &'a Body)>,
+        jobs: impl Iterator<Item = (JobId, Ctime, &'a JobBody)>,
     ) -> Siblings {
         let first = self.siblings.len() as u32;
         for (id, ctime, body) in jobs {
-            let body = self.add_body(body);
+            let body = self.add_body(&id, body);
             self.siblings.push((id, ctime, body));
         }
         Siblings { first, len: self.siblings.len() as u32 - first }
@@ -516,10 +528,11 @@ impl Effects {
         Images { first: mark, len: self.images.len() as u32 - mark }
     }
 
-    fn add_body(&mut self, body: &Body) -> RowBody {
+    fn add_body(&mut self, id: &JobId, body: &JobBody) -> RowBody {
         match body {
-            Body::Small(bytes) => RowBody::Inline(self.add_bytes(bytes)),
-            Body::Shared(bytes) => RowBody::Shared(Arc::clone(bytes)),
+            JobBody::Small(bytes) => RowBody::Inline(self.add_bytes(bytes)),
+            JobBody::Shared(bytes) => RowBody::Shared(Arc::clone(bytes)),
+            JobBody::Spilled(at) => RowBody::Spilled(self.add_read(id, *at)),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The vocabulary of the engine's contract: inputs, requests, replies, effects, settings and policies.
 
+pub(crate) mod body;
 pub(crate) mod context;
 pub(crate) mod effect;
 pub(crate) mod input;
@@ -8,3 +9,4 @@ pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod schedule;
 pub(crate) mod settings;
+pub(crate) mod spill;

@@ -8,6 +8,7 @@ pub(crate) mod batch;
 pub(crate) mod batch_parts;
 pub(crate) mod cancel;
 pub(crate) mod copy;
+pub(crate) mod corrupt;
 pub(crate) mod create;
 pub(crate) mod drain;
 pub(crate) mod handoff;

@@ -7,7 +7,7 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::outcomes::{SHORT_KEEP, TOLD_REASONS};
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{ENDED, KEPT};
+use crate::types::extras::{ENDED, KEPT, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 
 /// What a peer must announce to be told of outcomes.
@@ -20,6 +20,7 @@ pub(super) fn tell_outcome(store: &mut Store, nodes: NodeSet, id: JobId, out: &m
     if extras.get(KEPT).is_some() {
         // Who holds the job has its body.
         extras.remove(KEPT);
+        extras.remove(SPILLED);
     }
     let nodes = nodes.intersection(store.nodes.those_with(TELLS_OUTCOMES));
     store.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
@@ -30,7 +31,7 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
     if extras.is_empty() {
         return store.emit(Event::JobIsOpen(id));
     }
-    let mut extras = extras.to_static();
+    let mut extras = extras.without(SPILLED).to_static();
     let keep = match store.jobs.find(&id) {
         Some(index) => {
             // The sender may know no more of the job than its ID.

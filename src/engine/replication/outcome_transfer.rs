@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use super::{Replicator, drain};
 use crate::bus::{Extension, Features};
 use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::spill::Purpose;
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::store::Store;
 use crate::engine::store::memory::MemoryLevel;
+use crate::engine::store::spill::reads::BodyReads;
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Most outcomes, and bytes of them, that wait for a confirmation at a time.
@@ -68,7 +70,9 @@ impl Replicator {
         self.fill_outcome_window(store);
         let mut offers = std::mem::take(&mut self.outcome_transfer.offers);
         offers.retain(|id, offer| {
-            let Some(outcome) = store.outcomes.get(id) else { return false };
+            if store.outcomes.get(id).is_none() {
+                return false;
+            }
             match offer.asked {
                 Some((_, at)) if store.rt.now.since(at) < TIMEOUT => return true,
                 Some((node, _)) => offer.silent.insert(node),
@@ -84,8 +88,7 @@ impl Replicator {
                 return false;
             };
             offer.asked = Some((node, store.rt.now));
-            let (left, extras) = (outcome.until.since(store.rt.now), outcome.extras.clone());
-            store.send_extension(NodeSet::only(node), *id, &Extension::Outcome { left, extras }, out);
+            send_outcome(store, *id, node, &BodyReads::default(), out);
             true
         });
         self.outcome_transfer.offers = offers;
@@ -101,7 +104,7 @@ impl Replicator {
                 transfer.cursor = Some(place);
                 break;
             }
-            bytes += outcome.extras.bytes().len();
+            bytes += outcome.bytes();
             transfer.offers.entry(id).or_default();
             transfer.ahead = transfer.ahead.saturating_sub(1);
         }
@@ -116,6 +119,22 @@ impl Replicator {
             offer.have.insert(sender);
             offer.asked = None;
         }
+    }
+}
+
+/// Offers an outcome with its retained body. If that cannot be read, the offer times out and is repeated.
+pub(crate) fn send_outcome(
+    store: &mut Store,
+    id: JobId,
+    node: NodeIndex,
+    reads: &BodyReads,
+    out: &mut Effects,
+) {
+    let Some(outcome) = store.outcomes.get(&id) else { return };
+    let (left, extras) = (outcome.until.since(store.rt.now), reads.outcome(id, &outcome.extras).to_static());
+    if !reads.fetch_missing(|| Purpose::Outcome { id, to: store.nodes.id(node) }, out) && !reads.has_failed()
+    {
+        store.send_extension(NodeSet::only(node), id, &Extension::Outcome { left, extras }, out);
     }
 }
 

@@ -149,6 +149,10 @@ impl Replicator {
         if self.repair.go_on_at.is_none_or(|at| at > store.rt.now) {
             return;
         }
+        if store.spiller.are_reads_behind {
+            self.repair.go_on_at = Some(store.rt.now + REST);
+            return;
+        }
         let events = match self.repair.running {
             Some(events) => events,
             None => self.begin_pass(store),

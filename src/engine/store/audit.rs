@@ -16,7 +16,7 @@ impl Store {
         self.wheel.audit(&self.jobs)?;
         self.nodes.audit()?;
         self.audit_claims()?;
-
+        self.audit_segments()?;
         self.audit_tenants()?;
         let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
         let mut queued_of: BTreeMap<u32, usize> = BTreeMap::new();

@@ -5,6 +5,7 @@ use super::job::Job;
 use super::lifecycle::due::time_to_requeue;
 use super::outcomes::Outcome;
 use super::queue::Queue;
+use crate::engine::api::body::JobBody;
 use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::QueueId;
@@ -25,6 +26,7 @@ impl Store {
         }
     }
 
+    /// Without the body if that is spilled: see [`Store::show_bodies`].
     pub(crate) fn job_details(&self, job: &Job) -> JobDetails {
         let queue = self.queue_name_of(job);
         let next_requeue = time_to_requeue(job, self.rt.now);
@@ -46,7 +48,7 @@ impl Store {
             nodes_confirmed: self.node_ids(confirmed),
             next_requeue,
             next_awake: Some(next_requeue.map_or(life, |requeue| requeue.min(life))),
-            body: queue.is_some().then(|| job.body.clone()),
+            body: queue.and_then(|_| job.body.to_body()),
             extras: self.jobs.extras(job).clone(),
             in_flight: job.is_in_flight(),
             queue: queue.map(Into::into),
@@ -60,7 +62,7 @@ impl Store {
 
     /// A job that is over, as SHOW tells it.
     pub(crate) fn outcome_details(&self, id: JobId, outcome: &Outcome) -> JobDetails {
-        let job = Job::new(id, Ctime::default(), QueueId::NONE, crate::types::Body::copied(b""));
+        let job = Job::new(id, Ctime::default(), QueueId::NONE, JobBody::copied(b""));
         JobDetails {
             state: JobState::Acked,
             ttl: outcome.until.since(self.rt.now),

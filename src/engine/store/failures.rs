@@ -45,6 +45,13 @@ impl Store {
         }
     }
 
+    /// The job has not reached its worker after all.
+    pub(super) fn uncount_delivery(&mut self, index: JobIndex, out: &mut Effects) {
+        if let Some(counted) = self.jobs.extras(&self.jobs[index]).number(DELIVERIES) {
+            self.record_failure(index, DELIVERIES, &counted.saturating_sub(1).to_le_bytes(), out);
+        }
+    }
+
     /// The lease of a worker of this node has run out.
     pub(crate) fn record_timeout(&mut self, index: JobIndex, out: &mut Effects) {
         let timeouts = self.jobs.extras(&self.jobs[index]).number(TIMEOUTS).unwrap_or(0).saturating_add(1);

@@ -7,9 +7,10 @@
 use super::heap::block_bytes;
 use super::phase::Phase;
 use super::replica_set::ReplicaSet;
+use crate::engine::api::body::JobBody;
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::QueueId;
-use crate::types::{Body, Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// The shortest time that a holder waits which is not the one to act. RC1 knows no shorter RETRY, and a safety net that is
 /// drawn before an answer can come delivers a waiting job again and again.
@@ -45,7 +46,7 @@ pub(crate) struct Job {
     /// The nodes that hold it.
     pub(crate) replicas: ReplicaSet,
     /// The bytes that the producer gave.
-    pub(crate) body: Body,
+    pub(crate) body: JobBody,
     /// Time before the first queueing, as given.
     pub(crate) delay: Span32,
     /// Time between queueings; zero: at most once.
@@ -78,7 +79,7 @@ impl Job {
     pub(crate) const NO_TICKET: u32 = 0;
 
     /// An active record that nobody else holds, that waits for nothing, never expires, and is in no queue.
-    pub(crate) fn new(id: JobId, ctime: Ctime, queue: QueueId, body: Body) -> Job {
+    pub(crate) fn new(id: JobId, ctime: Ctime, queue: QueueId, body: JobBody) -> Job {
         Job {
             id,
             ctime,
@@ -187,8 +188,8 @@ impl Job {
     /// A function of the body alone, so that what is added for a job is what is subtracted for it later.
     pub(crate) fn heap_bytes(&self) -> usize {
         match &self.body {
-            Body::Small(bytes) => Job::FIXED_BYTES + block_bytes(bytes.len()),
-            Body::Shared(_) => Job::FIXED_BYTES,
+            JobBody::Small(bytes) => Job::FIXED_BYTES + block_bytes(bytes.len()),
+            JobBody::Shared(_) | JobBody::Spilled(_) => Job::FIXED_BYTES,
         }
     }
 }
@@ -299,16 +300,16 @@ pub(crate) mod tests {
         let mut random = [0; 18];
         random[..4].copy_from_slice(&number.to_be_bytes());
         let id = JobId::new([1, 2, 3, 4], random, Millis(60_000), true);
-        Job::new(id, Ctime(ctime), QueueId(0), Body::copied(b""))
+        Job::new(id, Ctime(ctime), QueueId(0), JobBody::copied(b""))
     }
 
     #[test]
     fn a_hundred_byte_job_counts_less_than_250_bytes() {
         let mut job = sample(1, 1);
         assert_eq!(job.heap_bytes(), 132, "an empty body has no block");
-        job.body = Body::copied(&[0; 100]);
+        job.body = JobBody::copied(&[0; 100]);
         assert_eq!(job.heap_bytes(), 132 + 112);
-        job.body = Body::copied(&[0; 3000]);
+        job.body = JobBody::copied(&[0; 3000]);
         assert_eq!(job.heap_bytes(), 132, "a long body is counted once for all jobs that share it");
     }
 

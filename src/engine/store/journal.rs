@@ -15,6 +15,7 @@ use crate::aof::{Acked, JobRecord, Record, Standing};
 use crate::engine::api::effect::{Appended, Effects, Hold};
 use crate::engine::api::input::Persistence;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::types::extras::{PROGRESS, SPILLED};
 use crate::types::{BodyArg, Extras, JobId, JobImage, NodeId, NodeSet, UnixMillis};
 
 /// Whether records are written, and what the step at hand has changed so far.
@@ -65,7 +66,7 @@ pub enum Walk {
     /// At its beginning.
     #[default]
     Start,
-    /// At this slot of the job table.
+    /// At a slot of the job table, in the low half. Unless the high half is 0, the walk ends before that slot.
     Jobs(u64),
     /// At this place among the outcomes of jobs that are over.
     Traces(u64),
@@ -164,6 +165,9 @@ impl Store {
     fn remember_job(&mut self, index: JobIndex, change: Change) {
         let mut nodes = std::mem::take(&mut self.journal.nodes);
         let mut log = std::mem::take(&mut self.journal.log);
+        if change == Change::New {
+            self.note_job_body(index);
+        }
         if let Some(job) = self.jobs.get(index)
             && job.phase != Phase::Replicating
         {
@@ -201,6 +205,11 @@ impl Store {
                 confirmed: Cow::Borrowed(confirmed),
             }));
         }
+        let mut extras = self.jobs.extras(job).without(PROGRESS);
+        let body = job.body.bytes().unwrap_or_else(|at| {
+            extras.append(SPILLED, &[&at.to_bytes()]);
+            b""
+        });
         let image = JobImage {
             id: job.id,
             state: if job.phase == Phase::Queued { JobRecord::QUEUED } else { JobRecord::ACTIVE },
@@ -213,9 +222,9 @@ impl Store {
             nacks: job.nacks,
             additional_deliveries: job.additional_deliveries,
             queue: Cow::Borrowed(self.queue_name_of(job).unwrap_or_default()),
-            body: BodyArg::Borrowed(job.body.bytes()),
+            body: BodyArg::Borrowed(body),
             nodes: Cow::Borrowed(&nodes[..]),
-            extras: self.jobs.extras(job).without(crate::types::extras::PROGRESS),
+            extras,
         };
         show(&Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at) }))
     }
@@ -231,18 +240,25 @@ impl Store {
         match walk {
             Walk::Start => {
                 show(&Record::Slots { key: self.jobs.key() });
-                self.walk(Walk::Jobs(0), slots, show)
+                // Later slots hold only jobs that the log has. Following a growing backlog would write each of them twice.
+                let end = u32::try_from(self.jobs.slot_count()).unwrap_or(0);
+                self.walk(Walk::Jobs(u64::from(end) << 32), slots, show)
             }
             Walk::Jobs(cursor) => {
-                let (mut nodes, mut shown) = (Vec::new(), 0);
-                let next = self.jobs.scan(cursor, slots, |_, job| {
+                let (mut nodes, mut shown, end) = (Vec::new(), 0, cursor >> 32);
+                let next = self.jobs.scan(u64::from(cursor as u32), slots, |_, job| {
                     if job.phase != Phase::Replicating {
                         self.with_record(job, &mut nodes, &mut show);
-                        shown += job.body.len() + self.jobs.extras(job).bytes().len();
+                        shown +=
+                            job.body.bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len();
                     }
                     shown < WALK_BYTES
                 });
-                if next == 0 { Walk::Traces(0) } else { Walk::Jobs(next) }
+                if next == 0 || (1..=next).contains(&end) {
+                    Walk::Traces(0)
+                } else {
+                    Walk::Jobs(end << 32 | next)
+                }
             }
             Walk::Traces(place) => {
                 let (mut next, mut shown) = (Walk::Done, 0);

@@ -12,11 +12,13 @@ use super::heap::SharedBlocks;
 use super::job::{Job, JobFlags};
 use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
+use super::spill::segments::Segments;
+use crate::engine::api::body::JobBody;
 use crate::engine::api::request::Request;
 use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::api::settings::EvictionPolicy;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::{Body, EndReason, MemoryParts, Millis, UnixMillis};
+use crate::types::{EndReason, MemoryParts, Millis, UnixMillis};
 use bodies::SeenBodies;
 
 /// How much of `maxmemory` is in use.
@@ -55,6 +57,8 @@ pub(crate) struct Memory {
     /// Records, and the bodies that belong to one job.
     jobs: usize,
     shared_bodies: SharedBlocks,
+    /// Where the bodies are that take no memory.
+    pub(crate) segments: Segments,
     pub(super) seen_bodies: SeenBodies,
     pub(crate) waiters: usize,
     pub(crate) shell: u64,
@@ -74,22 +78,27 @@ impl Memory {
     #[inline]
     pub(super) fn add_job(&mut self, job: &Job) {
         self.jobs += job.heap_bytes();
-        if let Body::Shared(bytes) = &job.body {
-            bodies::retain(&mut self.shared_bodies, bytes);
+        match &job.body {
+            JobBody::Small(_) => {}
+            JobBody::Shared(bytes) => bodies::retain(&mut self.shared_bodies, bytes),
+            JobBody::Spilled(at) => self.segments.retain(*at),
         }
     }
 
     #[inline]
     pub(super) fn sub_job(&mut self, job: &Job) {
         self.jobs -= job.heap_bytes();
-        if let Body::Shared(bytes) = &job.body {
-            self.shared_bodies.release::<Vec<u8>>(bytes);
+        match &job.body {
+            JobBody::Small(_) => {}
+            JobBody::Shared(bytes) => self.shared_bodies.release::<Vec<u8>>(bytes),
+            JobBody::Spilled(at) => self.segments.release(*at),
         }
     }
 
     pub(super) fn forget_jobs(&mut self) {
         (self.jobs, self.waiters, self.shared_bodies) = (0, 0, SharedBlocks::default());
         self.seen_bodies.clear();
+        self.segments.release_all();
     }
 
     /// Recounts the bytes of jobs; `jobs` are all that there are.

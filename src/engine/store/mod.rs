@@ -32,6 +32,7 @@ pub(crate) mod retained;
 pub(crate) mod sequence;
 pub(crate) mod sharded;
 pub(crate) mod slot_map;
+pub(crate) mod spill;
 pub(crate) mod tenants;
 pub(crate) mod timer_wheel;
 
@@ -58,6 +59,7 @@ use queue_table::QueueTable;
 use recently_removed::RecentlyRemoved;
 use restore::Restoring;
 use sequence::LogicalClock;
+use spill::Spiller;
 use tenants::Tenants;
 use timer_wheel::TimerWheel;
 
@@ -83,6 +85,7 @@ pub(crate) struct Store {
     pub(crate) group_clock: LogicalClock,
     pub(crate) scan_slots: ScanSlots,
     pub(crate) journal: Journal,
+    pub(crate) spiller: Spiller,
     /// The append-only file cannot be written at the moment.
     pub(crate) disk_fails: bool,
     pub(crate) storing_policies: Storing,
@@ -119,6 +122,7 @@ impl Store {
             group_clock: LogicalClock::default(),
             scan_slots: ScanSlots::FULL,
             journal: Journal::default(),
+            spiller: Spiller::default(),
             disk_fails: false,
             storing_policies: Storing::default(),
             users: UserRows::default(),

@@ -21,10 +21,10 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, RESULT, RESULT_DROPPED, TOKEN,
-    WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, RESULT, RESULT_DROPPED,
+    SPILLED, TOKEN, WINDOW,
 };
-use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, UnixMillis};
+use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 
 /// How long an outcome stays that no KEEP asked for.
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
@@ -55,9 +55,17 @@ impl Outcome {
         self.extras.get(ENDED_IN)
     }
 
-    /// What it counts against the memory limit and against the quotas of tenants.
-    pub(super) fn bytes(&self) -> usize {
+    /// What it counts against the memory limit.
+    fn memory_bytes(&self) -> usize {
         OUTCOME_BYTES + self.extras.bytes().len()
+    }
+
+    /// What it counts against the quotas of tenants, wherever its retained body is.
+    pub(crate) fn bytes(&self) -> usize {
+        match SpilledBody::of(&self.extras) {
+            Some(at) => OUTCOME_BYTES + self.extras.without(SPILLED).bytes().len() + at.len as usize,
+            None => self.memory_bytes(),
+        }
     }
 }
 
@@ -148,10 +156,10 @@ impl Outcomes {
     }
 
     fn count(&mut self, outcome: &Outcome, change: impl Fn(&mut usize, usize)) {
-        change(&mut self.bytes, outcome.bytes());
+        change(&mut self.bytes, outcome.memory_bytes());
         for (tag, value) in outcome.extras.iter() {
             if tag == RESULT {
-                change(&mut self.bytes_with_results, outcome.bytes());
+                change(&mut self.bytes_with_results, outcome.memory_bytes());
                 change(&mut self.result_bytes, value.len());
             } else if tag == KEPT {
                 change(&mut self.bytes, retained::INDEX_BYTES);
@@ -308,6 +316,7 @@ impl Store {
         self.jobs[index].has_extras() || !self.outcomes.watchers.is_empty()
     }
 
+    #[inline(never)]
     fn record_wanted_outcome(&mut self, index: JobIndex, why: EndReason) {
         let job = &self.jobs[index];
         let (id, extras) = (job.id, self.jobs.extras_at(index));
@@ -408,12 +417,17 @@ impl Store {
 
     /// Keeps an outcome, here and in the append-only file, in place of the one with its ID.
     pub(crate) fn put_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
-        self.log_outcome(id, until, &extras);
-        self.insert_outcome(id, Outcome { until, extras });
+        self.replace_outcome(id, until, extras);
         self.rt.work_by(until);
         if self.nodes.is_leaving() {
             self.emit(Event::OutcomeRecorded(id));
         }
+    }
+
+    /// The same for a change that concerns no other node.
+    pub(super) fn replace_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
+        self.log_outcome(id, until, &extras);
+        self.insert_outcome(id, Outcome { until, extras });
     }
 
     /// Takes over an outcome from another node. False if this node knew all of it.
@@ -423,7 +437,7 @@ impl Store {
             None => (Extras::NONE, UnixMillis(0)),
         };
         let mut is_new = false;
-        for (tag, value) in extras.iter() {
+        for (tag, value) in extras.iter().filter(|(tag, _)| *tag != SPILLED) {
             // The records of groups and rates hold numbers that only grow.
             let is_higher = [PLACE, TOKEN].contains(&tag) && extras.number(tag) > merged.number(tag);
             if is_higher || merged.get(tag).is_none() {
@@ -448,10 +462,12 @@ impl Store {
 
     /// Takes up an outcome from the append-only file. The last record of a job counts, also if it has expired.
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
-        if until > self.rt.now {
+        let spilled = SpilledBody::of(extras);
+        if until > self.rt.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
             self.insert_outcome(id, Outcome { until, extras: extras.to_static() });
             self.rt.work_by(until);
         } else {
+            spilled.into_iter().for_each(|at| self.memory.segments.skip(at));
             self.remove_outcome(&id);
         }
     }
@@ -459,12 +475,17 @@ impl Store {
     fn insert_outcome(&mut self, id: JobId, outcome: Outcome) {
         self.remove_outcome(&id);
         self.tenants_gain_outcome(&outcome);
+        match SpilledBody::of(&outcome.extras) {
+            Some(at) => self.memory.segments.retain(at),
+            None => self.note_retained_body(id, &outcome.extras),
+        }
         self.outcomes.insert(id, outcome);
     }
 
     fn remove_outcome(&mut self, id: &JobId) -> Option<Outcome> {
         let outcome = self.outcomes.remove(id)?;
         self.tenants_lose_outcome(&outcome);
+        SpilledBody::of(&outcome.extras).into_iter().for_each(|at| self.memory.segments.release(at));
         Some(outcome)
     }
 
@@ -475,7 +496,10 @@ impl Store {
             let Some((_, id)) = self.outcomes.first_end().filter(|(until, _)| *until <= self.rt.now) else {
                 return;
             };
-            self.remove_outcome(&id);
+            // Otherwise a clock that is set back could bring the outcome back after its segment is deleted.
+            if self.remove_outcome(&id).is_some_and(|outcome| outcome.extras.get(SPILLED).is_some()) {
+                self.log_outcome_removal(id);
+            }
         }
     }
 

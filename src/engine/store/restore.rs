@@ -19,10 +19,12 @@ use super::job_table::SlotChoice;
 use super::lifecycle::create::record_of;
 use super::phase::Phase;
 use crate::aof::{Acked, JobRecord, Record, Standing};
+use crate::engine::api::body::JobBody;
 use crate::engine::api::request::PauseState;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::{Ctime, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::extras::SPILLED;
+use crate::types::{Ctime, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
 /// What is noted between the first record and the last.
 #[derive(Debug, Default)]
@@ -100,12 +102,20 @@ impl Store {
     }
 
     fn restore_job(&mut self, record: JobRecord<'_>) {
-        let JobRecord { image, requeue_at } = record;
+        let JobRecord { mut image, requeue_at } = record;
+        let spilled = SpilledBody::of(&image.extras);
+        if spilled.is_some() {
+            image.extras.remove(SPILLED);
+        }
         let name = self.queues.find(&image.queue);
         // The timer makes a dead letter of a job that has expired meanwhile, if its queue wants that.
         let is_over = image.expires_at <= self.rt.now
             && !self.policy_by_name(name, &image.queue).may_dead_letter_expired(&image.extras);
-        if is_over || self.is_image_purged(&image, name) {
+        if is_over
+            || self.is_image_purged(&image, name)
+            || spilled.is_some_and(|at| self.memory.segments.is_emptied(at))
+        {
+            spilled.into_iter().for_each(|at| self.memory.segments.skip(at));
             if let Some(index) = self.jobs.find(&image.id) {
                 self.drop_restored(index);
             }
@@ -122,7 +132,10 @@ impl Store {
         let queued = image.state == JobRecord::QUEUED;
         let extras = image.extras.to_static();
         let (flags, phase) = (image.flags, Phase::at_rest(&extras));
-        let job = Job { requeue_at, phase, ..record_of(image, name, holders) };
+        let mut job = Job { requeue_at, phase, ..record_of(image, name, holders) };
+        if let Some(at) = spilled {
+            job.body = JobBody::Spilled(at);
+        }
         match self.jobs.try_insert(job, place) {
             Ok(index) => self.take_in(index, extras, flags, queued),
             Err(again) => {

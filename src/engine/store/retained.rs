@@ -6,8 +6,8 @@ use std::ops::Bound;
 use super::Store;
 use super::heap::tree_entry_bytes;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PRIORITY};
-use crate::types::{Ctime, EndReason, Extras, Filter, JobId};
+use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PRIORITY, SPILLED};
+use crate::types::{Ctime, EndReason, Extras, JobId, KeptJob};
 
 /// The longest body that is kept, and the longest name of its queue: with both and a result an outcome still fits into a record.
 const LONGEST_BODY: usize = 128 * 1024;
@@ -21,54 +21,6 @@ pub(super) const RETAINED_BYTES: usize = INDEX_BYTES + 30;
 
 /// What the keys of jobs begin with that were delivered again into their own queue. They are not kept once more.
 pub(crate) const AGAIN: &[u8] = b"again ";
-
-/// What is kept of a job, as it lies in its outcome: creation, and four texts with their lengths. Versions before 0.3 wrote and
-/// read only the first three.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeptJob<'a> {
-    pub(crate) created: Ctime,
-    pub(crate) queue: &'a [u8],
-    pub(crate) attributes: &'a [u8],
-    pub(crate) body: &'a [u8],
-    /// The extras that decide its turn in a queue: its group, its place there, and its priority.
-    pub(crate) ordering: &'a [u8],
-}
-
-impl<'a> KeptJob<'a> {
-    fn write(&self) -> Vec<u8> {
-        let mut bytes = self.created.0.to_le_bytes().to_vec();
-        for text in [self.queue, self.attributes, self.body, self.ordering] {
-            bytes.extend_from_slice(&(text.len() as u32).to_le_bytes());
-            bytes.extend_from_slice(text);
-        }
-        bytes
-    }
-
-    pub(crate) fn read(bytes: &'a [u8]) -> Option<KeptJob<'a>> {
-        let (created, mut rest) = bytes.split_first_chunk()?;
-        let mut text = || {
-            let (len, mut behind) = rest.split_first_chunk()?;
-            let text = behind.split_off(..u32::from_le_bytes(*len) as usize)?;
-            rest = behind;
-            Some(text)
-        };
-        let created = Ctime(u64::from_le_bytes(*created));
-        Some(KeptJob {
-            created,
-            queue: text()?,
-            attributes: text()?,
-            body: text()?,
-            ordering: text().unwrap_or_default(),
-        })
-    }
-
-    pub(crate) fn passes(&self, filter: Option<&Filter>) -> bool {
-        let Some(filter) = filter else { return true };
-        let mut extras = Extras::NONE;
-        extras.set(ATTRIBUTES, self.attributes);
-        filter.admits(&extras)
-    }
-}
 
 /// Which jobs are kept of which queue, in order of creation.
 #[derive(Debug, Default)]
@@ -133,9 +85,12 @@ impl Store {
             created: job.ctime,
             queue,
             attributes,
-            body: job.body.bytes(),
+            body: job.body.bytes().unwrap_or_default(),
             ordering: ordering.bytes(),
         };
         outcome.set(KEPT, &kept.write());
+        if let Some(at) = job.body.spilled() {
+            outcome.set(SPILLED, &at.to_bytes());
+        }
     }
 }

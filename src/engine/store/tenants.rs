@@ -34,12 +34,12 @@ pub(crate) struct Usage {
 impl Usage {
     pub(crate) fn add(&mut self, job: &Job) {
         self.jobs += 1;
-        self.bytes += job.body.bytes().len() as u64;
+        self.bytes += job.body.len() as u64;
     }
 
     pub(crate) fn remove(&mut self, job: &Job) {
         self.jobs -= 1;
-        self.bytes -= job.body.bytes().len() as u64;
+        self.bytes -= job.body.len() as u64;
     }
 
     /// What one job costs its tenants: its body, its attributes and its progress.

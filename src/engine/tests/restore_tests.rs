@@ -496,6 +496,23 @@ fn jobs_that_were_added_here_are_found_by_their_ids_after_a_restart_too() {
     }
 }
 
+#[test]
+fn a_walk_does_not_follow_a_growing_backlog() {
+    let mut engine = engine();
+    let add_jobs = |engine: &mut Engine, count| {
+        for _ in 0..count {
+            engine.step(NOW, Input::Request { client: ClientId(1), request: add(0) }, &mut Effects::new());
+        }
+    };
+    add_jobs(&mut engine, 2048);
+    let (mut walk, mut shown) = (Walk::Start, 0);
+    while walk != Walk::Done && shown < 4096 {
+        walk = engine.walk(walk, 64, |record| shown += u32::from(matches!(record, Record::Job(_))));
+        add_jobs(&mut engine, 64);
+    }
+    assert_eq!(shown, 2048);
+}
+
 /// 4,096 jobs of a mebibyte each were put into memory at once by SHUTDOWN REWRITE-AOF.
 #[test]
 fn a_step_of_a_walk_shows_few_long_bodies_and_all_steps_show_all() {

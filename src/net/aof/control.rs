@@ -1,9 +1,9 @@
 //! Turning the file on and off, writing it anew at once, and the end of the server.
 
 use super::{AofError, Load, OpenFile, lock, origin, place, policy};
-use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Origin, Rewriter};
+use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Names, Origin, Rewriter};
 use crate::disk::OsFiles;
-use crate::engine::{Control, Input, Persistence, Request, Walk};
+use crate::engine::{Control, Input, Persistence, Request, Walk, spill};
 use crate::net::server::Server;
 
 /// How many slots are visited between two pieces that are written.
@@ -24,6 +24,11 @@ pub(in crate::net) enum Purpose {
 }
 
 impl Server {
+    /// Where the files are written.
+    pub(super) fn aof_place(&self) -> Result<(OsFiles, Names), AofError> {
+        self.spill.fixed_place(&self.engine).map_or_else(|| place(&self.config), Ok)
+    }
+
     /// CONFIG SET appendonly yes, and BGREWRITEAOF while it is off: makes a file, and writes all that is known to it in
     /// the background.
     pub(in crate::net) fn turn_on_file(&mut self, purpose: Purpose) -> Result<(), AofError> {
@@ -36,11 +41,13 @@ impl Server {
             return Ok(());
         }
         {
-            let (files, names) = place(&self.config)?;
+            let (files, names) = self.aof_place()?;
             let _lock = lock(&files, &names)?;
             self.set_unknown_files_aside()?;
         }
-        let mut file = OpenFile::turn_on(&self.config, self.engine.me(), self.now, &self.waker)?;
+        self.spill.open(self.aof_place()?, &mut self.engine, &self.waker)?;
+        let mut file =
+            OpenFile::turn_on(&self.config, self.aof_place()?, &self.engine, self.now, &self.waker)?;
         file.once = purpose == Purpose::Once;
         self.aof.file = Some(Box::new(file));
         let persistence = if purpose == Purpose::Once { Persistence::Once } else { Persistence::On };
@@ -65,13 +72,14 @@ impl Server {
     /// afterwards.
     pub(in crate::net) fn rewrite_now(&mut self) -> Result<(), AofError> {
         self.turn_off_file();
-        let (mut files, names) = place(&self.config)?;
+        let (mut files, names) = self.aof_place()?;
         let _lock = lock(&files, &names)?;
         self.set_unknown_files_aside()?;
         let listed = files.list().map_err(AofError::Io)?;
         let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
         let number = chain.logs.last().map_or(1, |last| last + 1);
         let mut rewriter = Rewriter::new(files, names.clone(), &chain);
+        rewriter.allow_references(spill::has_segments(&self.engine));
         let (log, base) = (origin(self.engine.me(), self.now)?, origin(self.engine.me(), self.now)?);
         if let Err(failure) = self.write_all_files(&mut rewriter, number, log, base) {
             // The disk may be full, and the file that is turned on again needs room.
@@ -140,7 +148,8 @@ impl Server {
             Input::Request { client: crate::engine::ClientId(u64::MAX), request: Request::FlushAll },
             u32::MAX,
         );
-        self.aof.load = Load::open(&self.config, self.now)?.map(Box::new);
+        self.aof.load =
+            Load::open(&self.config, self.spill.fixed_place(&self.engine), self.now)?.map(Box::new);
         while self.aof.load.is_some() {
             self.load_on()?;
         }

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use super::{AofError, OpenFile, lock, origin, place, policy, unloaded};
 use crate::admin::Loading;
-use crate::aof::{LoadError, Loader, Record, Step};
+use crate::aof::{LoadError, Loader, MissingFile, Names, Record, Step};
 use crate::config::{Configuration, Setting};
 use crate::disk::{Lock, OsFiles};
-use crate::engine::{Control, Input, Persistence, Requeueing};
+use crate::engine::{Control, Engine, Input, Persistence, Requeueing, spill};
 use crate::net::server::Server;
 use crate::net::{bus, tokens};
 use crate::types::{UnixMillis, counted, size_text};
@@ -24,6 +24,8 @@ const PROGRESS: Duration = Duration::from_secs(5);
 pub(crate) struct Load {
     loader: Loader<OsFiles>,
     files: OsFiles,
+    names: Names,
+    has_begun: bool,
     lock: Lock,
     started: UnixMillis,
     begin: Instant,
@@ -32,13 +34,17 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Finds the files that a configuration asks for; `None` if none are to be loaded.
-    pub(crate) fn open(config: &Configuration, now: UnixMillis) -> Result<Option<Load>, AofError> {
+    /// Finds the files that a configuration asks for, or those at a fixed place; `None` if none are to be loaded.
+    pub(crate) fn open(
+        config: &Configuration,
+        fixed: Option<(OsFiles, Names)>,
+        now: UnixMillis,
+    ) -> Result<Option<Load>, AofError> {
         if !config.appendonly && !config.aof_enqueue_jobs_once {
             unloaded::warn_of_unloaded(config);
             return Ok(None);
         }
-        let (files, names) = place(config)?;
+        let (files, names) = fixed.map_or_else(|| place(config), Ok)?;
         let lock = lock(&files, &names)?;
         let loader = Loader::new(files.clone(), names.clone()).map_err(AofError::Load)?;
         if !config.appendonly && loader.files().is_empty() {
@@ -48,7 +54,7 @@ impl Load {
             unloaded::warn_of_unloaded(config);
         }
         let begin = Instant::now();
-        Ok(Some(Load { loader, files, lock, started: now, begin, told: begin }))
+        Ok(Some(Load { loader, files, names, has_begun: false, lock, started: now, begin, told: begin }))
     }
 
     /// What INFO tells.
@@ -84,6 +90,17 @@ impl Load {
         summary.damage_count > 0 || !summary.tails.is_empty()
     }
 
+    /// Refuses to start without a segment: it may only have been left behind, and deliveries of its jobs would fail.
+    fn check_segments(&self, engine: &Engine) -> Result<(), AofError> {
+        let Some(first) = spill::missing(engine).next() else { return Ok(()) };
+        tracing::error!(
+            segments = spill::missing(engine).count(),
+            "files with the bodies of jobs are missing; put them back, or drop their jobs with disque-check-aof --fix"
+        );
+        let needed_by = self.loader.files().last().cloned().unwrap_or_default();
+        Err(AofError::Load(LoadError::Missing(MissingFile { name: self.names.segment(first), needed_by })))
+    }
+
     /// Logs damaged places as errors, since jobs may be missing.
     fn complain(&self) {
         let summary = self.loader.summary();
@@ -116,12 +133,16 @@ impl Server {
     pub(in crate::net) fn load_on(&mut self) -> Result<(), AofError> {
         let Some(load) = &mut self.aof.load else { return Ok(()) };
         let engine = &mut self.engine;
+        if !std::mem::replace(&mut load.has_begun, true) {
+            self.spill.open((load.files.clone(), load.names.clone()), engine, &self.waker)?;
+        }
         let step = load.slice(&mut |record| engine.restore(record)).map_err(AofError::Load)?;
         if step == Step::More {
             return Ok(());
         }
         let load = self.aof.load.take().expect("it was just there");
         load.complain();
+        load.check_segments(&self.engine)?;
         let requeueing = if self.config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
         self.now = self.clock.tick();
         let queued = self.engine.finish_restore(self.now, requeueing);
@@ -153,6 +174,7 @@ impl Server {
 
     fn go_on_writing(&mut self, load: Load) -> Result<(), AofError> {
         let truncated = load.loader.summary().tails.first().map(|tail| tail.at);
+        let is_damaged = load.loader.summary().damage_count > 0;
         let origin = origin(self.engine.me(), self.now)?;
         let ready = load.loader.finish(self.config.aof_load_truncated, origin).map_err(AofError::Load)?;
         if let Some(at) = truncated {
@@ -160,7 +182,13 @@ impl Server {
             tracing::warn!("AOF loaded anyway because aof-load-truncated is enabled");
         }
         let policy = policy(self.config.appendfsync);
-        self.aof.file = Some(Box::new(OpenFile::start(ready, load.files, policy, load.lock, &self.waker)?));
+        let mut file = OpenFile::start(ready, load.files, policy, load.lock, &self.waker)?;
+        let has_skipped = spill::take_skipped_references(&mut self.engine);
+        if (has_skipped || is_damaged) && spill::has_segments(&self.engine) {
+            file.keeps_segments = true;
+            file.rewrites.ask();
+        }
+        self.aof.file = Some(Box::new(file));
         self.step(Input::Control(Control::Persist(Persistence::On)), u32::MAX);
         Ok(())
     }

@@ -6,9 +6,11 @@
 mod control;
 mod gate;
 mod load;
+mod references;
 mod rewrite;
 mod unloaded;
 
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use std::collections::VecDeque;
@@ -23,14 +25,17 @@ use std::sync::Arc;
 use super::process::os_text;
 use crate::admin::{AofDetails, AofFacts, AofState};
 use crate::aof::{
-    Chain, Failure, FileLayer as _, Journal, LoadError, Names, Origin, Ready, Rewriter, Seq, SyncPolicy,
+    Chain, Failure, FileHeader, FileLayer as _, HEADER_LEN, Journal, LoadError, Names, Origin, Ready,
+    Rewriter, Seq, SyncPolicy,
 };
 use crate::config::{Configuration, Fsync};
-use crate::disk::{Disk, Lock, LockError, OsFiles};
+use crate::disk::{Disk, Lock, LockError, OsFiles, Wake};
+use crate::engine::{Engine, spill};
 use crate::types::{NodeId, UnixMillis};
 pub(in crate::net) use control::Purpose;
 use gate::HeldMessage;
 pub(crate) use load::Load;
+pub(in crate::net) use references::References;
 use rewrite::Rewrites;
 
 /// The file, or its absence.
@@ -58,6 +63,12 @@ pub(super) struct OpenFile {
     submitted: Seq,
     /// Somebody waits until this much is on the disk, whatever the policy.
     sync_wanted: Seq,
+    /// A sync up to here was asked for so that segments can be deleted.
+    sync_asked: Seq,
+    /// The records of the log may refer to segments, and no rewrite is about to change that.
+    allows_references: bool,
+    /// Loading has skipped records, so the files may refer to segments that the engine takes for unused.
+    keeps_segments: bool,
     /// Whether it cannot be written at the moment, and why.
     failure: Option<Failure>,
     rewrites: Rewrites,
@@ -122,6 +133,16 @@ pub(super) fn origin(node: NodeId, created: UnixMillis) -> Result<Origin, AofErr
     Ok(Origin { created, node, salt: u64::from_le_bytes(salt) })
 }
 
+/// How threads wake the loop.
+pub(super) fn wake(waker: &Arc<Waker>) -> Wake {
+    let waker = Arc::clone(waker);
+    Box::new(move || {
+        if let Err(error) = waker.wake() {
+            tracing::error!(%error, "cannot wake the event loop");
+        }
+    })
+}
+
 pub(super) fn policy(fsync: Fsync) -> SyncPolicy {
     match fsync {
         Fsync::Always => SyncPolicy::Always,
@@ -143,19 +164,19 @@ impl OpenFile {
         let load_cut_bytes = ready.summary.tails.iter().map(|tail| tail.len).sum::<u64>();
         let total = ready.summary.bytes - load_cut_bytes;
         let (number, size) = (log.number, log.size);
-        let waker = Arc::clone(waker);
-        let wake = Box::new(move || {
-            if let Err(error) = waker.wake() {
-                tracing::error!(%error, "cannot wake the event loop");
-            }
-        });
-        let disk = Disk::start(files, log, rewriter, policy, wake).map_err(AofError::Io)?;
+        let mut header = [0; HEADER_LEN];
+        log.file.read_exact_at(&mut header, 0).map_err(AofError::Io)?;
+        let allows_references = FileHeader::allows_references(&header);
+        let disk = Disk::start(files, log, rewriter, policy, wake(waker)).map_err(AofError::Io)?;
         Ok(OpenFile {
             disk,
             journal: Journal::new(salt, size),
             policy,
             submitted: Seq(0),
             sync_wanted: Seq(0),
+            sync_asked: Seq(0),
+            allows_references,
+            keeps_segments: false,
             failure: None,
             rewrites: Rewrites::new(number + 1, total.max(1)),
             awaits_base: false,
@@ -170,17 +191,18 @@ impl OpenFile {
     /// Makes a file beside existing ones, and asks for a rewrite, since none of the files has the jobs of this process.
     pub(super) fn turn_on(
         config: &Configuration,
-        node: NodeId,
+        (mut files, names): (OsFiles, Names),
+        engine: &Engine,
         now: UnixMillis,
         waker: &Arc<Waker>,
     ) -> Result<OpenFile, AofError> {
-        let (mut files, names) = place(config)?;
         let lock = lock(&files, &names)?;
         let listed = files.list().map_err(AofError::Io)?;
         let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
         let number = chain.logs.last().map_or(1, |last| last + 1);
         let mut rewriter = Rewriter::new(files.clone(), names.clone(), &chain);
-        let origin = origin(node, now)?;
+        rewriter.allow_references(spill::has_segments(engine));
+        let origin = origin(engine.me(), now)?;
         let log = rewriter
             .make_log(number, origin)
             .map_err(|failure| AofError::Load(LoadError::Io { file: names.log(number), failure }))?;

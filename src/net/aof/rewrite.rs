@@ -8,7 +8,7 @@ use crate::admin::AofFacts;
 use crate::aof::{BaseFrames, Failure, HEADER_LEN};
 use crate::config::Configuration;
 use crate::disk::Event;
-use crate::engine::{Engine, Walk};
+use crate::engine::{Engine, Walk, spill};
 use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis, size_text};
 
@@ -56,6 +56,8 @@ pub(super) struct Rewrites {
 pub(crate) struct Rewrite {
     log_salt: u64,
     base_salt: u64,
+    /// Whether its files have the format in which records may refer to segments.
+    pub(super) allows_references: bool,
     began: UnixMillis,
     /// What the files took before.
     size_before: u64,
@@ -100,6 +102,10 @@ impl Rewrites {
             None if self.asked => Some(self.not_before),
             None => (size > self.min_size).then(|| self.checked_at + IDLE_CHECK),
         }
+    }
+
+    pub(super) fn is_pausing_after_failure(&self, now: UnixMillis) -> bool {
+        self.last_failed && self.running.is_none() && now < self.not_before
     }
 
     pub(super) fn base_size(&self) -> u64 {
@@ -159,7 +165,10 @@ impl OpenFile {
     fn consider_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
         let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
         let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
-        rewrites.min_size = if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0 };
+        // The log grows with the spilled bodies and the base does not, so growth alone would start one rewrite after another.
+        let beside_segments = spill::live_bytes(engine).min(config.maxmemory.0.saturating_mul(2));
+        rewrites.min_size =
+            if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0.max(beside_segments) };
         rewrites.checked_at = now;
         // Until one that runs is finished the old files count too, and would ask for another one.
         if rewrites.running.is_some() {
@@ -185,7 +194,12 @@ impl OpenFile {
         };
         let number = rewrites.next_number;
         rewrites.asked = false;
+        // Without segments the files return to the format that earlier releases read.
+        let allows_references = spill::has_segments(engine);
+        self.allows_references &= allows_references;
+        self.disk.allow_references(allows_references);
         rewrites.running = Some(Rewrite {
+            allows_references,
             log_salt: log.salt,
             base_salt: base.salt,
             began: now,
@@ -209,6 +223,7 @@ impl OpenFile {
         self.disk.write(self.journal.buffer());
         self.disk.switch(log);
         self.journal.switch(running.log_salt, HEADER_LEN as u64);
+        self.allows_references = running.allows_references;
         running.walk = Some((Walk::Start, BaseFrames::new(running.base_salt)));
     }
 
@@ -216,7 +231,7 @@ impl OpenFile {
         let Some(running) = self.rewrites.running.take() else { return };
         let took = now.since(running.began);
         self.earlier_bytes = size;
-        self.awaits_base = false;
+        (self.awaits_base, self.keeps_segments) = (false, false);
         let rewrites = &mut self.rewrites;
         rewrites.base_size = size + self.journal.log_size();
         rewrites.calibration = (size, live.max(running.live_before));
@@ -234,7 +249,7 @@ impl OpenFile {
     fn rewrite_failed(&mut self, failure: &Failure, now: UnixMillis) {
         tracing::error!(call = failure.call, reason = failure.reason, "Background AOF rewrite failed");
         self.rewrites.failed(now);
-        if self.awaits_base || self.failure.is_some() {
+        if !self.has_all_releases() || self.failure.is_some() {
             self.rewrites.ask();
         }
     }

@@ -6,6 +6,7 @@ use super::{AofError, place};
 use crate::aof::{FileLayer as _, HEADER_LEN, Names};
 use crate::config::Configuration;
 use crate::disk::OsFiles;
+use crate::engine::spill;
 use crate::net::server::Server;
 use crate::types::UnixMillis;
 
@@ -15,7 +16,8 @@ pub(super) type Records = Vec<(PathBuf, u64)>;
 /// What a directory has under the configured name.
 fn records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
     let mut found = Vec::new();
-    for name in names.all(&files.list().map_err(AofError::Io)?) {
+    let all = names.all(&files.list().map_err(AofError::Io)?);
+    for name in all.into_iter().filter(|name| names.segment_number(name).is_none()) {
         let file = files.open(&name).map_err(AofError::Io)?;
         let size = files.size(&file).map_err(AofError::Io)?;
         // A file of RC1 has no header, and a log of ours without records is as good as none.
@@ -51,19 +53,23 @@ pub(super) fn warn_of_unloaded(config: &Configuration) {
 impl Server {
     /// Notes the files as they are now: this process knows all that they say.
     pub(super) fn note_known_files(&mut self) {
-        let found = place(&self.config).and_then(|(mut files, names)| records(&mut files, &names));
+        let found = self.aof_place().and_then(|(mut files, names)| records(&mut files, &names));
         self.aof.known = found.unwrap_or_default();
     }
 
     /// Before files are written for all jobs of this process: gives those that it does not know another name.
     pub(super) fn set_unknown_files_aside(&mut self) -> Result<(), AofError> {
-        let (mut files, names) = place(&self.config)?;
+        let (mut files, names) = self.aof_place()?;
         let found = records(&mut files, &names)?;
         if found.is_empty() || found == self.aof.known {
             return Ok(());
         }
         let kept = kept_name(&names, self.now);
-        for name in names.all(&files.list().map_err(AofError::Io)?) {
+        let is_ours = |name: &String| {
+            names.segment_number(name).is_some_and(|number| spill::has_segment(&self.engine, number))
+        };
+        for name in names.all(&files.list().map_err(AofError::Io)?).into_iter().filter(|name| !is_ours(name))
+        {
             files.rename(&name, &names.renamed(&name, &kept)).map_err(AofError::Io)?;
         }
         files.sync_dir().map_err(AofError::Io)?;

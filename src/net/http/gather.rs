@@ -146,6 +146,7 @@ impl Server {
             + &admin::memory_metrics(&self.engine.memory_parts())
             + &admin::schedule_metrics(self.engine.refused_scheduled_jobs())
             + &admin::tls_metrics(self.certificates.expiry())
+            + &admin::spill_metrics(&self.spill_facts())
     }
 
     pub(super) fn overview(&mut self) -> Overview {

@@ -165,6 +165,7 @@ impl Server {
                     "bytes": self.aof.facts(self.now).details.current_size,
                     "failure": self.aof.failure(),
                 },
+                "spill": self.spill_report(),
             }),
             Report::Workers => {
                 let mut workers = self.clients.iter().filter_map(|(_, client)| self.worker(client));
@@ -172,6 +173,11 @@ impl Server {
                 json!({ "workers": listed, "truncated": workers.next().is_some() })
             }
         }
+    }
+
+    fn spill_report(&self) -> Value {
+        let facts = self.spill_facts();
+        json!({ "status": facts.state.word(), "bodies": facts.bodies, "bytes": facts.disk_bytes, "max": facts.max_bytes })
     }
 
     /// `None` for a client that has never fetched jobs.

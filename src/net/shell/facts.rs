@@ -26,7 +26,11 @@ impl Server {
             memory: self.memory_facts(used),
             ..self.counts()
         };
-        let text = admin::render_with(&source, Some(&self.engine.memory_parts()), args.iter().skip(1));
+        let text = admin::render_with(
+            &source,
+            Some((&self.engine.memory_parts(), &self.spill_facts())),
+            args.iter().skip(1),
+        );
         self.reply(slot, Value::bulk(text));
     }
 

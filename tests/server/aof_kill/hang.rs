@@ -187,3 +187,32 @@ fn sync_waits_for_the_disk_of_another_node_and_makes_nobody_else_wait() {
     });
     other.end_now();
 }
+
+#[test]
+fn a_read_that_hangs_holds_up_only_its_connection_and_keeps_its_lease() {
+    if !in_own_process("hang::a_read_that_hangs_holds_up_only_its_connection_and_keeps_its_lease") {
+        return;
+    }
+    let (dir, port) = (Scratch::new(), free_port());
+    trace(dir.path(), arguments(port, "--appendonly yes --maxmemory 2mb"), move |hang| {
+        let (mut client, mut worker) = (connect(port), connect(port));
+        let spilled = crate::spill::add(&mut client, "q", 0..1, "RETRY 300ms").remove(0);
+        crate::spill::push_out(&mut client, "filler");
+        hang.begin(Hang::READ);
+        worker.send_raw(b"GETJOB WITHCOUNTERS FROM q\r\nPING\r\n");
+        wait_until("the disk hangs", || hang.hangs());
+        id(&client.run("ADDJOB other fresh 0"));
+        assert!(matches!(client.run("GETJOB FROM other"), Value::Array(_)));
+        assert_eq!(
+            client.run("GETJOB TIMEOUT 1500 FROM q"),
+            Value::NullArray,
+            "five retry times have passed"
+        );
+        hang.end();
+        client.run("PING");
+        let jobs = worker.reply();
+        assert_eq!(crate::memory_relief::ids_of(&jobs), [spilled]);
+        assert_eq!(crate::tools::bodies(&jobs), [crate::spill::body(0)]);
+        assert_eq!(worker.reply(), Value::status("PONG"));
+    });
+}

@@ -205,6 +205,8 @@ pub struct Hang {
 }
 
 impl Hang {
+    /// `pread64`.
+    pub const READ: u64 = 17;
     /// `pwrite64`.
     pub const WRITE: u64 = 18;
     /// `fdatasync`.

@@ -1,6 +1,6 @@
 //! What the clients of a server do before it is killed, and what they were told.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
@@ -18,14 +18,19 @@ pub enum Scenario {
     EverySecond,
     /// The same on the files that such a life has left.
     Again,
+    /// Bodies spill to segments, which are then drained, compacted and deleted.
+    Spill,
 }
 
 impl Scenario {
-    pub const ALL: [Scenario; 3] = [Scenario::Always, Scenario::EverySecond, Scenario::Again];
+    pub const ALL: [Scenario; 4] =
+        [Scenario::Always, Scenario::EverySecond, Scenario::Again, Scenario::Spill];
 
+    /// The value of `--appendfsync`, and further options.
     pub fn fsync(self) -> &'static str {
         match self {
             Scenario::Always | Scenario::Again => "always",
+            Scenario::Spill => "no --maxmemory 600kb",
             Scenario::EverySecond => "everysec",
         }
     }
@@ -46,6 +51,8 @@ pub struct Ledger {
     handed_out: BTreeSet<String>,
     /// At-most-once jobs that nobody has asked for.
     waiting: BTreeSet<String>,
+    /// The long bodies.
+    bodies: BTreeMap<String, String>,
 }
 
 /// A connection that may break at any time.
@@ -99,7 +106,11 @@ impl Client {
 /// A life; ends early if the server does.
 pub fn live(port: u16, scenario: Scenario, mut ledger: Ledger, is_gone: &dyn Fn() -> bool) -> Ledger {
     if let Some(client) = Client::connect(port, is_gone) {
-        let _ = act(client, scenario, &mut ledger);
+        let _ = if scenario == Scenario::Spill {
+            spill(client, &mut ledger)
+        } else {
+            act(client, scenario, &mut ledger)
+        };
     }
     ledger
 }
@@ -140,6 +151,34 @@ fn act(mut client: Client, scenario: Scenario, ledger: &mut Ledger) -> Option<()
     Some(())
 }
 
+fn spill(mut client: Client, ledger: &mut Ledger) -> Option<()> {
+    let mut ids = Vec::new();
+    for number in 0..40 {
+        let body = format!("{number:04}-").repeat(4000);
+        let id = client.text(&["ADDJOB", "q", &body, "0", "RETRY", "1000"])?;
+        ledger.present.insert(id.clone());
+        ledger.bodies.insert(id.clone(), body);
+        ids.push(id);
+    }
+    wait_for(&mut client, "bodies spill", |info| !info.contains("spill_bodies:0\r"))?;
+    // Most segments keep one job.
+    for id in ids.into_iter().enumerate().filter(|(number, _)| number % 5 != 0).map(|(_, id)| id) {
+        ledger.present.remove(&id);
+        if client.run(&["ACKJOB", &id])? == Value::Int(1) {
+            ledger.ended.insert(id);
+        }
+    }
+    let number = |info: &str, field: &str| -> u64 {
+        let value = info.lines().find_map(|line| line.strip_prefix(field));
+        value.and_then(|value| value.parse().ok()).expect("INFO tells")
+    };
+    let is_compact =
+        |info: &str| number(info, "spill_disk_bytes:") <= 2 * number(info, "spill_live_bytes:") + 70_000;
+    wait_for(&mut client, "segments are compacted", is_compact)?;
+    client.run(&["SHUTDOWN"])?;
+    Some(())
+}
+
 /// Takes everything there is at most once.
 fn take(client: &mut Client, ledger: &mut Ledger, id: &str) -> Option<()> {
     // Whether they were handed out is not known until the reply comes.
@@ -158,15 +197,20 @@ fn take(client: &mut Client, ledger: &mut Ledger, id: &str) -> Option<()> {
 }
 
 fn wait_for_rewrites(client: &mut Client) -> Option<()> {
+    wait_for(client, "the rewrite ends", |info| {
+        info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0")
+    })
+}
+
+fn wait_for(client: &mut Client, what: &str, is_told_by: impl Fn(&str) -> bool) -> Option<()> {
     let until = Instant::now() + PATIENCE;
     while Instant::now() < until {
-        let info = client.text(&["INFO", "persistence"])?;
-        if info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0") {
+        if is_told_by(&client.text(&["INFO", "persistence"])?) {
             return Some(());
         }
         std::thread::sleep(Duration::from_millis(1));
     }
-    panic!("the rewrite does not end")
+    panic!("waited in vain until {what}")
 }
 
 impl Ledger {
@@ -180,6 +224,12 @@ impl Ledger {
         }
         if let Some(id) = self.ended.iter().find(|id| known(id)) {
             return Err(format!("{id} is back"));
+        }
+        for (id, body) in self.bodies.iter().filter(|(id, _)| self.present.contains(*id)) {
+            if !matches!(client.run(&["SHOW", id]), Some(Value::Array(fields)) if fields.contains(&Value::bulk(body.as_str())))
+            {
+                return Err(format!("{id} has lost its body"));
+            }
         }
         let left = client.run(&["GETJOB", "NOHANG", "COUNT", "100", "FROM", "once"]);
         let left = format!("{left:?}");

@@ -54,6 +54,7 @@ impl World {
                 }
             }
             Part::Look => {}
+            Part::Segments => return self.work_on_segments(node),
         }
         if self.nodes[node].disk.files.is_stopped() {
             self.coverage.mark("stopped at a call of the disk");
@@ -66,7 +67,8 @@ impl World {
     fn loop_hears(&mut self, node: usize, told: Option<Told>) {
         let now = self.now;
         let min_size = self.plan.rewrite_min;
-        let Node { log: Some(log), disk, engine: Some(engine), clock, .. } = &mut self.nodes[node] else {
+        let Node { log: Some(log), disk, engine: Some(engine), clock, segments, .. } = &mut self.nodes[node]
+        else {
             return;
         };
         let changed = log.update();
@@ -83,7 +85,7 @@ impl World {
                 Told::Failed => "a rewrite failed",
             });
             if matches!(told, Told::Finished(_)) {
-                disk.suspect = false;
+                (disk.suspect, segments.are_kept) = (false, false);
             }
         }
         log.consider_rewrite(engine.me(), min_size, clock.tick(now), now);
@@ -99,6 +101,7 @@ impl World {
         }
         self.release_held(node);
         self.submit(node);
+        self.plan_segment_work(node);
     }
 
     /// The end of a turn: what was framed is handed over, and whoever has work gets to it.

@@ -16,7 +16,7 @@ use super::chance::Chance;
 use super::ledger::Id;
 use super::sim_disk::SimDisk;
 
-const NAME: &str = "disque.aof";
+pub const NAME: &str = "disque.aof";
 /// How much is read of a file at once.
 const READ: usize = 1 << 16;
 /// Job slots that a rewrite visits at once.
@@ -362,6 +362,19 @@ impl Log {
             SyncPolicy::EverySecond | SyncPolicy::No => self.progress.written,
         };
         wait.written <= open && wait.durable <= self.progress.durable
+    }
+
+    /// The position behind all records so far.
+    pub fn position(&self) -> Seq {
+        self.journal.seq()
+    }
+
+    /// Whether the log is durable up to there. If not, it is synced under any policy.
+    pub fn await_durable(&mut self, position: Seq) -> bool {
+        if self.policy == SyncPolicy::No {
+            self.sync_wanted = self.sync_wanted.max(position);
+        }
+        self.failure.is_none() && self.progress.durable >= position
     }
 
     /// BGREWRITEAOF.

@@ -14,6 +14,7 @@
 //! | `wire.rs`, `streams.rs` | connections, and how bytes travel |
 //! | `node.rs`, `process.rs` | a machine, its disk, and what the server does with its engine |
 //! | `log.rs`, `gate.rs` | the append-only file of a node, and what waits for it |
+//! | `spill.rs` | its segments, in the strict mode |
 //! | `client.rs`, `people.rs`, `resp.rs` | producers and workers |
 //! | `faults.rs` | what goes wrong |
 //! | `calm.rs`, `quiet.rs` | the end: everything must come to rest, and say little then |
@@ -59,6 +60,7 @@ mod resp;
 pub mod shrink;
 #[path = "../../support/sim_disk.rs"]
 mod sim_disk;
+mod spill;
 mod streams;
 pub mod strict;
 mod trace;

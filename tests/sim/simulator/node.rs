@@ -13,6 +13,7 @@ use super::chance::Chance;
 use super::clock::NodeClock;
 use super::log::{self, Log};
 use super::sim_disk::{EIO, SimDisk};
+use super::spill::{self, Segments};
 use super::views::{Known, Seen};
 use super::world::Event;
 
@@ -35,6 +36,8 @@ pub struct Disk {
     pub untrusted: bool,
     /// Somebody or something has changed what is on it.
     pub damaged: bool,
+    /// Until then most reads of spilled bodies fail.
+    pub unreadable_until: u64,
 }
 
 impl Disk {
@@ -80,6 +83,8 @@ pub struct Node {
     /// When its append-only file is synced, if it has one.
     pub policy: Option<SyncPolicy>,
     pub log: Option<Log>,
+    pub segments: Segments,
+    pub spills: bool,
     /// What it knew when its process ended, if it will read it again.
     pub remembers: Option<Known>,
     /// World time of the timers of the file that are under way.
@@ -125,6 +130,8 @@ impl Node {
             disk: Disk::default(),
             policy: None,
             log: None,
+            segments: Segments::default(),
+            spills: false,
             remembers: None,
             disk_timers: [0; 2],
             paused: 0,
@@ -179,6 +186,9 @@ impl Node {
     fn open_log(&mut self, engine: &mut Engine, policy: SyncPolicy, now: u64) -> Result<(), NoStart> {
         let axis = self.clock.tick(now);
         let salt = self.chance.next();
+        if self.spills {
+            spill::register(&self.disk.files, engine).map_err(NoStart::Log)?;
+        }
         let loaded = log::load(&self.disk.files, engine, axis, salt);
         let (ready, summary) = loaded.map_err(|why| NoStart::Log(why.to_string()))?;
         self.loaded = (summary.damage_count, summary.tails.len() as u64);
@@ -186,6 +196,12 @@ impl Node {
         let mono = Millis(self.clock.mono(now) / 1000);
         self.log = Some(Log::start(&self.disk.files, ready, policy, mono, self.chance.split(1)));
         self.disk_timers = [0; 2];
+        if let Some(number) = disque::engine::spill::missing(engine).next() {
+            return Err(NoStart::Conf(format!("node {} lacks the segment {number}", self.index)));
+        }
+        self.segments = Segments::default();
+        self.segments.are_kept = disque::engine::spill::take_skipped_references(engine);
+        self.log.iter_mut().filter(|_| self.segments.are_kept).for_each(Log::ask_rewrite);
         Ok(())
     }
 

@@ -204,6 +204,8 @@ pub struct Wishes {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
+    /// Whether nodes with a log move every body to a segment.
+    pub spills: bool,
     /// Nodes at the beginning, and those that may join later.
     pub nodes: usize,
     pub joiners: usize,
@@ -251,6 +253,7 @@ impl Plan {
         let second_cluster = if many && nodes >= 4 && !calm && chance.permille(60) { nodes / 2 } else { 0 };
         let mut plan = Plan {
             seed,
+            spills: false,
             nodes,
             joiners: if many && !calm && chance.permille(300) { chance.between(1, 2) as usize } else { 0 },
             second_cluster,

@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use disque::bus::{self, Features, FrameReader, Header, Message, Notice};
 use disque::command::reply::{self, ReplyContext};
 use disque::command::{self, CommandError, CommandTable, Runs};
-use disque::engine::{ClientId, Effect, Effects, Engine, Input, LinkId, Outgoing, Reply, SendTo, Via};
+use disque::engine::{
+    ClientId, Effect, Effects, Engine, HandedJob, Input, LinkId, Outgoing, Reply, SendTo, Via,
+};
 use disque::resp::{Next, Output, Protocol, RequestReader, write};
 use disque::types::Args;
 
@@ -14,7 +16,7 @@ use super::coverage::message_bit;
 use super::ledger::Id;
 use super::log::{HeldMessage, Wait};
 use super::wire::{Piece, Purpose};
-use super::world::{AUDIT_EVERY, Event, World};
+use super::world::{AUDIT_EVERY, Event, Part, World};
 
 /// What a step writes to one connection.
 #[derive(Debug)]
@@ -33,6 +35,8 @@ pub struct LocalReply {
     pub bytes: Vec<u8>,
     /// The position in the AOF that the reply waits for.
     pub hold: Option<Wait>,
+    /// When its bodies are read; `None` if one cannot be, and the connection is closed instead.
+    pub ready_at: Option<u64>,
 }
 
 /// Clients from this number on have no simulated connection.
@@ -64,8 +68,9 @@ impl World {
         self.after_step(node);
     }
 
-    fn after_step(&mut self, node: usize) {
-        let effects = std::mem::take(&mut self.nodes[node].effects);
+    pub fn after_step(&mut self, node: usize) {
+        let mut effects = std::mem::take(&mut self.nodes[node].effects);
+        self.read_bodies(node, &mut effects);
         self.perform(node, &effects);
         self.nodes[node].effects = effects;
         self.flush_written();
@@ -73,6 +78,7 @@ impl World {
         self.nodes[node].steps += 1;
         self.audit_sometimes(node);
         self.wake_in_time(node);
+        self.after_reads(node);
         // A client's next request may have waited for this reply.
         while let Some(conn) = self.resume.pop() {
             self.serve(conn);
@@ -139,6 +145,15 @@ impl World {
     ) {
         let message = effects.message(outgoing);
         let only_here = only_in(&message);
+        if let SendTo::Own(link) = to {
+            let state = &mut self.nodes[node];
+            if !effects.missing_bodies(outgoing).is_empty() || state.segments.broken_links.contains(&link) {
+                return state.segments.broken_links.push(link);
+            }
+            if let Some(conn) = state.links.get(&link).and_then(|conn| self.conns.get_mut(conn)) {
+                conn.pipes[0].last_at = conn.pipes[0].last_at.max(state.segments.ready_at);
+            }
+        }
         if let Message::YourJobs { .. } | Message::TakeJobs { .. } = &message {
             handed_over(&message).iter().for_each(|job| self.ledger.moved(job));
         }
@@ -252,6 +267,17 @@ impl World {
         } else {
             reply::encode(reply, effects, &context, &mut output);
         }
+        let is_unread = |id: &_| self.nodes[node].segments.failed.iter().any(|body| body.job() == *id);
+        let rows = if let Reply::Jobs { rows, .. } = reply { effects.rows(*rows) } else { &[] };
+        if match reply {
+            Reply::Job(job) | Reply::JobAndWorker(job) => is_unread(&job.id),
+            Reply::JobScanAll { jobs, .. } => jobs.iter().any(|job| is_unread(&job.id)),
+            _ => rows.iter().any(|row| is_unread(&row.id)),
+        } {
+            // The jobs of QPEEK are not in flight, so the engine ignores them.
+            self.nodes[node].segments.unsent.extend(rows.iter().map(HandedJob::of));
+            return self.local_replies.push(LocalReply { client, bytes: Vec::new(), hold, ready_at: None });
+        }
         if client == OPERATOR {
             let mut bytes = Vec::new();
             drain(&mut output, &mut bytes);
@@ -261,7 +287,11 @@ impl World {
         if client.0 >= FIRST_LOCAL_CLIENT {
             let mut bytes = Vec::new();
             drain(&mut output, &mut bytes);
-            return self.local_replies.push(LocalReply { client, bytes, hold });
+            let (ready_at, life) = (self.nodes[node].segments.ready_at, self.nodes[node].life);
+            if ready_at > 0 {
+                self.at(ready_at, Event::Disk { node, life, part: Part::Look });
+            }
+            return self.local_replies.push(LocalReply { client, bytes, hold, ready_at: Some(ready_at) });
         }
         let Some(conn) = self.nodes[node].clients.get(&client).copied() else {
             let mut bytes = Vec::new();

@@ -67,6 +67,8 @@ pub enum Part {
     Walk,
     /// The loop looks whether a rewrite can begin.
     Look,
+    /// The threads for segments go on.
+    Segments,
 }
 
 pub struct World {
@@ -112,6 +114,7 @@ pub struct World {
     pub policy_changes: u64,
     pub messages: u64,
     pub requests: u64,
+    pub bodies_read: u64,
     pub faults_done: u64,
     /// What the last request of an operator was answered.
     pub operator_reply: Option<Vec<u8>>,
@@ -173,6 +176,7 @@ impl World {
             policy_changes: 0,
             messages: 0,
             requests: 0,
+            bodies_read: 0,
             faults_done: 0,
             operator_reply: None,
             local_replies: Vec::new(),
@@ -197,7 +201,7 @@ impl World {
             };
             let clock = NodeClock::new(drift, skew);
             let mut node = Node::new(index, clock, settings, seed.split(100 + index as u64));
-            node.policy = self.plan.logs[index];
+            (node.policy, node.spills) = (self.plan.logs[index], self.plan.spills);
             self.nodes.push(node);
         }
         if self.plan.loss_permille > 0 {

@@ -17,6 +17,7 @@ usage: disque-sim --strict [OPTIONS] FROM..TO        run these seeds, and sum up
        disque-sim --strict --features                list the names for --only, --with and --without
 
   --routine          routine operations only, no faults
+  --spill            every body moves to a segment; reads are slow, and can fail
   --only A,B         exactly these features, operations and faults in every run
   --with A,B         these in every run, beside the random ones
   --without A,B      never these
@@ -84,6 +85,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Task, Options), Stri
         let number = |text: &str| text.parse::<u64>().map_err(|_| format!("not a number: {text}"));
         match arg.as_str() {
             "--strict" => {}
+            "--spill" => options.selection.spill = true,
             "--routine" => options.selection.routine = true,
             "--only" => options.selection.only = Some(feature_list(&value()?)?),
             "--with" => options.selection.with.extend(feature_list(&value()?)?),

@@ -80,7 +80,8 @@ impl Searches {
             match find_key(store, key) {
                 Some(Known { id, stage, is_prepared }) => {
                     // Only its image tells that a job is prepared.
-                    let image = if adds && !is_prepared { None } else { show::image_for_show(store, id) };
+                    let image =
+                        if adds && !is_prepared { None } else { show::image_for_show(store, id, out) };
                     (KeyAnswer::Known(id, stage), image)
                 }
                 None if store.is_id_used(&job) => (KeyAnswer::Used, None),

@@ -91,6 +91,7 @@ impl Searches {
                         Some(image) => Reply::Job(Box::new(show::details_of_image(store, image))),
                         None => store.show(Some(id)),
                     };
+                    store.show_bodies(&reply, out);
                     answer_key(client, reply, out);
                 }
                 Wish::Cancel => {

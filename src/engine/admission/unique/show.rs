@@ -1,5 +1,6 @@
 //! Jobs as they are shown at nodes that do not hold them.
 
+use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::api::request::states::JobState;
 use crate::engine::store::Store;
@@ -7,8 +8,9 @@ use crate::types::extras::ENDED;
 use crate::types::{Body, BodyArg, JobId, JobImage, Span32};
 
 /// The job, or its outcome, for a client of another node that wants to see it.
-pub(super) fn image_for_show(store: &Store, id: JobId) -> Option<JobImage<'static>> {
+pub(super) fn image_for_show(store: &Store, id: JobId, out: &mut Effects) -> Option<JobImage<'static>> {
     let Reply::Job(details) = store.show(Some(id)) else { return None };
+    store.show_body(&details, out);
     Some(JobImage {
         id,
         state: details.state as u8,

@@ -10,6 +10,7 @@ use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::Order;
+use crate::engine::api::spill::Purpose;
 use crate::engine::features::query::dashboard;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::blocked::WaitsFor;
@@ -20,12 +21,17 @@ use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::phase::Phase;
+use crate::engine::store::spill::reads::BodyReads;
 use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, UnixMillis};
 
 /// How many jobs one piece handles at most.
 const MOST_AT_ONCE: usize = 200;
+/// How many slots one piece looks at if it searches for a text.
+const SLOTS_SEARCHED: usize = 2048;
 /// How long clients and other messages have their turn between two pieces.
 const PAUSE: Millis = Millis(1);
+/// After this time a piece that waits for spilled bodies asks for them again.
+const READ_TIMEOUT: Millis = Millis(10_000);
 /// How long a client waits at most.
 const TIMEOUT: Millis = Millis(60_000);
 
@@ -127,9 +133,8 @@ impl BulkOperations {
         out: &mut Effects,
     ) {
         for mut task in std::mem::take(&mut self.tasks) {
-            if task.next_at <= store.rt.now {
-                run_piece(store, replicator, &mut task, out);
-                task.next_at = store.rt.now + PAUSE;
+            if task.next_at <= store.rt.now && task.scan.is_running() {
+                run_piece(store, replicator, &mut task, &BodyReads::default(), out);
             }
             if task.scan.is_running() {
                 self.tasks.push(task);
@@ -139,6 +144,22 @@ impl BulkOperations {
         }
         while let Some(gathered) = self.counts.pop_overdue(store.rt.now) {
             answer_count(store, gathered, out);
+        }
+    }
+
+    /// The spilled bodies have come that the next piece of a task searches.
+    pub(crate) fn resume_bulk(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        which: (NodeId, u64),
+        reads: &BodyReads,
+        out: &mut Effects,
+    ) {
+        if let Some(task) = self.tasks.iter_mut().find(|task| (task.asked_by, task.request) == which) {
+            run_piece(store, replicator, task, reads, out);
+            store.rt.work_by(task.next_at);
+            self.continue_bulk(store, replicator, out);
         }
     }
 
@@ -173,12 +194,20 @@ impl BulkOperations {
     }
 }
 
-fn run_piece(store: &mut Store, replicator: &mut Replicator, task: &mut Task, out: &mut Effects) {
+fn run_piece(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    task: &mut Task,
+    reads: &BodyReads,
+    out: &mut Effects,
+) {
+    task.next_at = store.rt.now + PAUSE;
     if task.search.dead && store.count_in(Phase::Replicating) >= MOST_IN_TRANSIT as u64 {
         return;
     }
-    let slots = store.scan_slots.take();
-    let sieve = dashboard::sieve(store, &task.search);
+    // A second attempt must not look further than the first.
+    let slots = if task.search.text.is_empty() { store.scan_slots.take() } else { SLOTS_SEARCHED };
+    let (sieve, mut scan) = (dashboard::sieve(store, &task.search, reads), task.scan);
     let is_wanted = |job: &Job| {
         job.ctime <= task.created_until
             && !(job.phase.is_held() && handoff::is_replaced(store, &job.id))
@@ -186,11 +215,16 @@ fn run_piece(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
             && !store.is_purged(job)
     };
     let found = if let Ok(id) = JobId::parse(&task.search.text) {
-        task.scan = JobScan::default();
+        scan = JobScan::default();
         store.jobs.find(&id).filter(|index| is_wanted(&store.jobs[*index])).into_iter().collect()
     } else {
-        task.scan.next(&store.jobs, slots, MOST_AT_ONCE, is_wanted)
+        scan.next(&store.jobs, slots, MOST_AT_ONCE, is_wanted)
     };
+    if reads.fetch_missing(|| Purpose::Bulk { asked_by: task.asked_by, request: task.request }, out) {
+        task.next_at = store.rt.now + READ_TIMEOUT;
+        return;
+    }
+    task.scan = scan;
     let ids: Vec<JobId> = found.iter().map(|index| store.jobs[*index].id).collect();
     task.done += match task.order {
         Order::End if ids.is_empty() => 0,

@@ -12,12 +12,13 @@ use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::ReadKept;
+use crate::engine::api::spill::{Purpose, RetainedRange};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::store::Store;
-use crate::engine::store::retained::KeptJob;
+use crate::engine::store::spill::reads::BodyReads;
 use crate::types::extras::{KEPT, Pairs};
-use crate::types::{Ctime, Filter, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, Filter, JobId, KeptJob, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
 /// How long other nodes may take to answer.
 const PATIENCE: Millis = Millis(1000);
@@ -162,8 +163,8 @@ impl Readings {
 
     fn begin_round(&mut self, store: &mut Store, reading: Reading, out: &mut Effects) -> Option<Page> {
         let (from, to, count) = (reading.from, reading.to, (reading.count - reading.rows.len()) as u32);
-        let request = ReadKept { queue: &reading.queue, from, to, count, filter: reading.filter.clone() };
-        let (jobs, whole) = kept_here(store, &request, MOST_EXAMINED);
+        let range =
+            RetainedRange { queue: reading.queue.clone(), from, to, count, filter: reading.filter.clone() };
         let queue = reading.queue.to_vec().into();
         let filter = reading.filter.as_ref().map_or(&b""[..], Filter::text).to_vec().into();
         // Members of versions without retained jobs have none to miss.
@@ -172,6 +173,19 @@ impl Readings {
         let question = self.rounds.begin(reading, members, asked, store.rt.now + PATIENCE) | ACCEPTS_BOUNDARY;
         store.rt.work_by(store.rt.now + PATIENCE);
         store.nodes.send_all(asked, &Message::AskKept { question, queue, from, to, count, filter }, out);
+        self.answer_myself(store, question, range, &BodyReads::default(), out)
+    }
+
+    /// Adds this node's own answer to a round, as soon as its spilled bodies are read.
+    pub(crate) fn answer_myself(
+        &mut self,
+        store: &mut Store,
+        question: u64,
+        range: RetainedRange,
+        reads: &BodyReads,
+        out: &mut Effects,
+    ) -> Option<Page> {
+        let (jobs, whole) = answer(store, NodeIndex::MYSELF, question, range, reads, out)?;
         self.kept_message(store, NodeIndex::MYSELF, question, whole, jobs, out)
     }
 
@@ -235,14 +249,17 @@ impl Readings {
     }
 }
 
-/// What this node has kept of a queue, and whether there is no more. After `most_examined` jobs it ends with a boundary row.
-fn kept_here(store: &Store, request: &ReadKept<'_>, most_examined: usize) -> (Vec<(JobId, Vec<u8>)>, bool) {
-    let &ReadKept { queue, from, to, count, ref filter } = request;
+/// Rows, and whether there are no more.
+type Answer = (Vec<(JobId, Vec<u8>)>, bool);
+
+/// What this node has kept of a queue. After `most_examined` jobs it ends with a boundary row.
+fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: &BodyReads) -> Answer {
+    let &RetainedRange { ref queue, from, to, count, ref filter } = range;
     let policy = store.policy_by_name(store.queues.find(queue), queue);
     let (mut jobs, mut bytes, mut last) = (Vec::new(), 0, from);
     for (examined, id) in store.outcomes.kept.range(queue, from, to).enumerate() {
-        let kept = store.outcomes.get(&id).and_then(|outcome| outcome.extras.get(KEPT));
-        let Some((kept, job)) = kept.and_then(|kept| Some((kept, KeptJob::read(kept)?))) else {
+        let Some(extras) = store.outcomes.get(&id).map(|outcome| &outcome.extras) else { continue };
+        let Some((kept, job)) = extras.get(KEPT).and_then(|kept| Some((kept, KeptJob::read(kept)?))) else {
             continue;
         };
         // Jobs that were created at the same instant stay together.
@@ -257,8 +274,8 @@ fn kept_here(store: &Store, request: &ReadKept<'_>, most_examined: usize) -> (Ve
         if jobs.len() as u32 > count || bytes > ANSWER_BYTES {
             return (jobs, false);
         }
-        bytes += kept.len();
-        jobs.push((id, kept.to_vec()));
+        bytes += kept.len() + SpilledBody::of(extras).map_or(0, |at| at.len as usize);
+        jobs.push((id, reads.outcome(id, extras).get(KEPT).unwrap_or_default().to_vec()));
     }
     (jobs, true)
 }
@@ -271,9 +288,38 @@ pub(crate) fn ask_kept(
     request: &ReadKept<'_>,
     out: &mut Effects,
 ) {
+    let &ReadKept { queue, from, to, count, ref filter } = request;
+    let range = RetainedRange { queue: queue.into(), from, to, count, filter: filter.clone() };
+    answer_node(store, sender, question, range, &BodyReads::default(), out);
+}
+
+/// Answers another node as soon as the spilled bodies are read.
+pub(crate) fn answer_node(
+    store: &mut Store,
+    node: NodeIndex,
+    question: u64,
+    range: RetainedRange,
+    reads: &BodyReads,
+    out: &mut Effects,
+) {
+    if let Some((jobs, whole)) = answer(store, node, question, range, reads, out) {
+        store.nodes.send(node, Outgoing::Other(Box::new(Message::Kept { question, whole, jobs })), out);
+    }
+}
+
+/// `None` while bodies are being fetched, and if one cannot be read: the round then times out, and its reader tries again.
+fn answer(
+    store: &Store,
+    asked_by: NodeIndex,
+    question: u64,
+    range: RetainedRange,
+    reads: &BodyReads,
+    out: &mut Effects,
+) -> Option<Answer> {
     let most_examined = if question & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MOST_EXAMINED };
-    let (jobs, whole) = kept_here(store, request, most_examined);
-    store.nodes.send(sender, Outgoing::Other(Box::new(Message::Kept { question, whole, jobs })), out);
+    let answer = kept_here(store, &range, most_examined, reads);
+    let again = || Purpose::Retained { asked_by: store.nodes.id(asked_by), question, range };
+    (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
 }
 
 fn reply_row(((created, id), bytes): (&(Ctime, JobId), &Vec<u8>)) -> Option<Vec<Vec<u8>>> {

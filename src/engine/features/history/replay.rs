@@ -15,9 +15,9 @@ use crate::engine::api::request::topics::{ReadKept, ReplayJobs};
 use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Unique};
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
-use crate::engine::store::retained::{AGAIN, KeptJob};
+use crate::engine::store::retained::AGAIN;
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
-use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, Millis, UnixMillis};
+use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, KeptJob, Millis, UnixMillis};
 
 /// How many jobs are read and added at a time.
 const PAGE: u32 = 500;

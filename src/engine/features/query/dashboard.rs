@@ -20,11 +20,13 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::AskPiece;
 use crate::engine::api::request::states::{ActiveJob, JobState, JobStates};
+use crate::engine::api::spill::Purpose;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::due::pause_left;
+use crate::engine::store::spill::reads::BodyReads;
 use crate::types::extras::{ATTRIBUTES, ENDED_AT, ENDED_IN, Pairs, RESULT};
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, JobSearch, NodeId, NodeIndex, NodeSet, Piece, Place,
@@ -41,9 +43,9 @@ const QUEUES: usize = 512;
 const OUTCOMES: usize = 1024;
 /// Most jobs that a piece tells.
 const MOST_TOLD: usize = 500;
-/// How much of a body is told, and searched.
-const BODY_TOLD: usize = 256;
-/// The same if one job was asked for by its ID.
+/// A piece ends when it has searched so many bytes of retained bodies on disk.
+const MOST_READ: usize = 4 << 20;
+/// How much of a body is told if one job was asked for by its ID. Otherwise its head is told, and searched.
 const BODY_OF_ONE: usize = 64 * 1024;
 
 /// Cursors from here on are slots of queues.
@@ -60,6 +62,7 @@ pub(crate) struct Sieve<'a> {
     reachable: NodeSet,
     /// A job that is looked for by its ID is not read.
     text: &'a [u8],
+    reads: &'a BodyReads,
 }
 
 impl Sieve<'_> {
@@ -86,8 +89,7 @@ pub(crate) fn nodes_to_ask(store: &Store) -> (Vec<NodeId>, u64) {
 pub(crate) fn ask_piece(store: &mut Store, asked: &AskPiece, out: &mut Effects) {
     let AskPiece { node, question, cursor, ref search } = *asked;
     if node == store.nodes.id(NodeIndex::MYSELF) {
-        let piece = Box::new(piece(store, cursor, search.as_ref()));
-        return out.reply(ClientId::NOBODY, Reply::Piece { question, piece });
+        return ask_piece_message(store, NodeIndex::MYSELF, question, cursor, search.as_ref(), out);
     }
     let Some(node) = store.nodes.responsive().iter().find(|able| store.nodes.id(*able) == node) else {
         return;
@@ -105,17 +107,41 @@ pub(crate) fn ask_piece_message(
     search: Option<&JobSearch<'_>>,
     out: &mut Effects,
 ) {
-    let piece = Box::new(piece(store, cursor, search));
-    store.nodes.send(sender, Outgoing::Other(Box::new(Message::Piece { question, piece })), out);
+    answer_page(store, sender, (question, cursor, search), &BodyReads::default(), out);
 }
 
-fn piece(store: &Store, cursor: u64, search: Option<&JobSearch<'_>>) -> Piece<'static> {
+/// Answers as soon as the spilled bodies are read that the page depends on. One that cannot be read counts as empty.
+pub(crate) fn answer_page(
+    store: &mut Store,
+    asked_by: NodeIndex,
+    (question, cursor, search): (u64, u64, Option<&JobSearch<'_>>),
+    reads: &BodyReads,
+    out: &mut Effects,
+) {
+    let piece = Box::new(piece(store, cursor, search, reads));
+    let again = || Purpose::Page {
+        asked_by: store.nodes.id(asked_by),
+        question,
+        cursor,
+        search: search.map(JobSearch::to_static),
+    };
+    if reads.fetch_missing(again, out) {
+        return;
+    }
+    if asked_by == NodeIndex::MYSELF {
+        out.reply(ClientId::NOBODY, Reply::Piece { question, piece });
+    } else {
+        store.nodes.send(asked_by, Outgoing::Other(Box::new(Message::Piece { question, piece })), out);
+    }
+}
+
+fn piece(store: &Store, cursor: u64, search: Option<&JobSearch<'_>>, reads: &BodyReads) -> Piece<'static> {
     match (search, search.and_then(|search| JobId::parse(&search.text).ok())) {
-        (_, Some(id)) => piece_about(store, id),
+        (_, Some(id)) => piece_about(store, id, reads),
         (None, _) if cursor >= FIRST_QUEUE => piece_of_queues(store, cursor - FIRST_QUEUE),
         (None, _) => piece_of_tallies(store, cursor),
-        (Some(search), _) if cursor >= FIRST_OUTCOME => piece_of_outcomes(store, cursor, search),
-        (Some(search), _) => piece_of_jobs(store, cursor, search),
+        (Some(search), _) if cursor >= FIRST_OUTCOME => piece_of_outcomes(store, cursor, search, reads),
+        (Some(search), _) => piece_of_jobs(store, cursor, search, reads),
     }
 }
 
@@ -168,15 +194,15 @@ fn piece_of_tallies(store: &Store, cursor: u64) -> Piece<'static> {
 }
 
 /// One job, whatever it is here: a copy is told as well.
-fn piece_about(store: &Store, id: JobId) -> Piece<'static> {
+fn piece_about(store: &Store, id: JobId, reads: &BodyReads) -> Piece<'static> {
     let job = match (store.jobs.find(&id), store.outcomes.get(&id)) {
         (_, Some(outcome)) => Some(found_outcome(id, &outcome.extras)),
         (Some(index), None) if store.jobs[index].queue != QueueId::NONE => {
             let job = &store.jobs[index];
             let part = part_of(store, job, store.nodes.responsive());
-            let mut found = found(store, time_of(job, part, store.rt.now), job);
-            let body = job.body.bytes();
-            found.job.body = BodyArg::Owned(body[..body.len().min(BODY_OF_ONE)].to_vec());
+            let body = reads.whole(job);
+            let mut found =
+                found(store, time_of(job, part, store.rt.now), job, &body[..body.len().min(BODY_OF_ONE)]);
             found.job.nodes = job.holders().iter().map(|node| store.nodes.id(node)).collect();
             Some(found)
         }
@@ -186,11 +212,11 @@ fn piece_about(store: &Store, id: JobId) -> Piece<'static> {
 }
 
 /// Jobs that are not over, and that are looked for.
-fn piece_of_jobs(store: &Store, cursor: u64, search: &JobSearch<'_>) -> Piece<'static> {
+fn piece_of_jobs(store: &Store, cursor: u64, search: &JobSearch<'_>, reads: &BodyReads) -> Piece<'static> {
     // `prefix*` selects several queues, as a tenant's dashboard needs it. Bulk operations take names literally.
     let prefix = search.queue.as_deref().and_then(|queue| queue.strip_suffix(b"*"));
     let any_queue = JobSearch { queue: None, ..search.clone() };
-    let sieve = sieve(store, if prefix.is_some() { &any_queue } else { search });
+    let sieve = sieve(store, if prefix.is_some() { &any_queue } else { search }, reads);
     let queue_of =
         |job: &Job| dead_letter_source(store.jobs.extras(job)).unwrap_or(store.queues.name(job.queue));
     let slots = if search.text.is_empty() { JOBS } else { JOBS_READ };
@@ -210,22 +236,31 @@ fn piece_of_jobs(store: &Store, cursor: u64, search: &JobSearch<'_>) -> Piece<'s
     });
     keep_first(&mut told, search);
     let next = if next == 0 && sieve.states.admits_done() { FIRST_OUTCOME } else { next };
-    let jobs = told.into_iter().map(|((at, _), index)| found(store, Ctime(at), &store.jobs[index]));
+    let jobs = told.into_iter().map(|((at, _), index)| {
+        let job = &store.jobs[index];
+        found(store, Ctime(at), job, reads.head(job))
+    });
     Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
 }
 
 /// Completion records. One that does not name its queue is found only by a search of all queues.
-fn piece_of_outcomes(store: &Store, cursor: u64, search: &JobSearch<'_>) -> Piece<'static> {
+fn piece_of_outcomes(
+    store: &Store,
+    cursor: u64,
+    search: &JobSearch<'_>,
+    reads: &BodyReads,
+) -> Piece<'static> {
     let mut told = Vec::new();
     let (mut matches, mut next) = (0, 0);
     for (seen, (place, id, outcome)) in store.outcomes.from(cursor << 2).enumerate() {
-        if seen >= OUTCOMES {
+        if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ {
             next = FIRST_OUTCOME | place >> 2;
             break;
         }
         if !outcome.is_of_job()
             || search.queue.as_deref().is_some_and(|wanted| !ended_in(&outcome.extras, wanted))
-            || (!search.text.is_empty() && !contains(outcome.extras.bytes(), &search.text))
+            || (!search.text.is_empty()
+                && !contains(reads.outcome(id, &outcome.extras).bytes(), &search.text))
         {
             continue;
         }
@@ -266,7 +301,7 @@ fn is_told_here(store: &Store, job: &Job, part: Option<ActiveJob>, reachable: No
     }
 }
 
-fn has_text(store: &Store, job: &Job, text: &[u8]) -> bool {
+fn has_text(store: &Store, job: &Job, text: &[u8], reads: &BodyReads) -> bool {
     if text.is_empty() {
         return true;
     }
@@ -278,10 +313,10 @@ fn has_text(store: &Store, job: &Job, text: &[u8]) -> bool {
             return true;
         }
     }
-    contains(extras.bytes(), text) || contains(start_of(job.body.bytes()), text)
+    contains(extras.bytes(), text) || contains(reads.head(job), text)
 }
 
-fn found(store: &Store, at: Ctime, job: &Job) -> FoundJob<'static> {
+fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {
     let part = part_of(store, job, store.nodes.responsive());
     let mut extras = store.jobs.extras(job).to_static();
     extras.remove(RESULT);
@@ -295,7 +330,7 @@ fn found(store: &Store, at: Ctime, job: &Job) -> FoundJob<'static> {
         nacks: job.nacks,
         additional_deliveries: job.additional_deliveries,
         queue: store.queues.name(job.queue).to_vec().into(),
-        body: BodyArg::Owned(start_of(job.body.bytes()).to_vec()),
+        body: BodyArg::Owned(body.to_vec()),
         extras,
         ..nothing_but(job.id)
     };
@@ -303,7 +338,7 @@ fn found(store: &Store, at: Ctime, job: &Job) -> FoundJob<'static> {
 }
 
 /// What a search needs to know of this node.
-pub(crate) fn sieve<'a>(store: &Store, search: &'a JobSearch<'a>) -> Sieve<'a> {
+pub(crate) fn sieve<'a>(store: &Store, search: &'a JobSearch<'a>, reads: &'a BodyReads) -> Sieve<'a> {
     let queue = search.queue.as_deref().filter(|_| !search.dead);
     Sieve {
         search,
@@ -311,6 +346,7 @@ pub(crate) fn sieve<'a>(store: &Store, search: &'a JobSearch<'a>) -> Sieve<'a> {
         queue: queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE)),
         reachable: store.nodes.responsive(),
         text: if JobId::parse(&search.text).is_ok() { b"" } else { &search.text },
+        reads,
     }
 }
 
@@ -323,7 +359,7 @@ pub(crate) fn sift(store: &Store, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime>
     let is_found = sieve.states.admits(job.state(), part)
         && sieve.is_kind(dead_letter_source(store.jobs.extras(job)))
         && is_told_here(store, job, part, sieve.reachable)
-        && has_text(store, job, sieve.text);
+        && has_text(store, job, sieve.text, sieve.reads);
     is_found.then(|| time_of(job, part, store.rt.now))
 }
 
@@ -387,10 +423,6 @@ fn keep_first<T>(told: &mut Vec<(Place, T)>, search: &JobSearch<'_>) {
         told.truncate(most);
     }
     told.sort_unstable_by(order);
-}
-
-fn start_of(body: &[u8]) -> &[u8] {
-    &body[..body.len().min(BODY_TOLD)]
 }
 
 /// Whether `text` stands somewhere in `bytes`, in any case of ASCII letters.

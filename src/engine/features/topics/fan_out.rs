@@ -140,9 +140,9 @@ fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) 
     let ttls = store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
     let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
     let extras = store.jobs.extras(job).for_another_job();
-    let body = match &job.body {
-        Body::Small(bytes) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.to_vec())),
-        body => body.clone(),
+    let body = match job.body.to_body() {
+        Some(Body::Small(bytes)) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.into())),
+        body => body.unwrap_or_else(|| Body::copied(b"")),
     };
     let (confirmed, left) = (job.replicas.confirmed(), job.expires_at.since(store.rt.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();

@@ -4,6 +4,7 @@ use rand::Rng as _;
 
 use super::Cause;
 use super::due::Due;
+use crate::engine::api::body::JobBody;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::Replication;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
@@ -12,7 +13,8 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::replica_set::ReplicaSet;
-use crate::types::{Body, Ctime, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
+use crate::types::extras::SPILLED;
+use crate::types::{Ctime, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 
 /// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
 /// the job may be made, and has found its queue.
@@ -25,7 +27,7 @@ pub(crate) struct Draft {
     pub(crate) queue: QueueId,
     /// The creation time of a job that follows from another one; others are created now.
     pub(crate) ctime: Option<Ctime>,
-    pub(crate) body: Body,
+    pub(crate) body: JobBody,
     pub(crate) extras: Extras<'static>,
     pub(crate) ttl: Millis,
     pub(crate) delay: Span32,
@@ -119,12 +121,14 @@ impl Store {
     ) -> JobIndex {
         let holders = others.union(NodeSet::only(NodeIndex::MYSELF));
         let name = name.unwrap_or_else(|| self.queues.intern(&image.queue));
-        let extras = image.extras.to_static();
+        let mut extras = image.extras.to_static();
         let mut job = record_of(image, name, holders);
         job.flags.remove(JobFlags::DELIVERED);
         job.phase = Phase::at_rest(&extras);
         let index = self.jobs.insert(job);
         if !extras.is_empty() {
+            // A reference has no meaning here, and would be taken for one of this node's after a restart.
+            extras.remove(SPILLED);
             self.jobs.set_extras(index, extras);
             self.hold_group_places(index);
             self.reserve_memory_for(index);
@@ -140,7 +144,7 @@ impl Store {
             phase: Phase::Ended,
             expires_at: self.rt.now + life,
             replicas: ReplicaSet::new(NodeSet::EMPTY, NodeSet::only(NodeIndex::MYSELF)),
-            ..Job::new(id, Ctime::at(self.rt.now), QueueId::NONE, Body::copied(b""))
+            ..Job::new(id, Ctime::at(self.rt.now), QueueId::NONE, JobBody::copied(b""))
         });
         self.account_for(index);
         index
@@ -199,6 +203,6 @@ pub(crate) fn record_of(image: JobImage<'_>, queue: QueueId, holders: NodeSet) -
         nacks: image.nacks,
         additional_deliveries: image.additional_deliveries,
         flags: JobFlags::from_wire(image.flags),
-        ..Job::new(image.id, image.ctime, queue, image.body.into_body())
+        ..Job::new(image.id, image.ctime, queue, image.body.into())
     }
 }

@@ -1,9 +1,6 @@
 //! Handing the next job of a queue over, to a worker or to another node.
 //!
-//! It takes three steps: *claim* the job, have its *body* at hand, *hand it over*. Today every body is in memory, and the
-//! second step takes no time. Where it does, the job waits between claim and hand-over: it counts as queued, and has no
-//! place in its queue. If its receiver is gone by then, pushing it into its queue puts it back where it was, since its
-//! place follows from its creation. So nothing but the queue may change in the first step.
+//! A spilled body does not hold this up: the reply or message gets a read in its place, and waits for the driver.
 
 use super::Cause;
 use super::due::Due;
@@ -13,13 +10,16 @@ use crate::engine::api::input::HandedJob;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
+use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
+use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::discipline::Taker;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
 
 /// How long an at-most-once job waits for the node that it is handed to.
 const RESERVATION_TIMEOUT: Millis = Millis(2000);
+/// How long a job waits whose body could not be read.
+const UNREAD_PAUSE: Millis = Millis(1000);
 /// How many at-most-once jobs one fetch sets aside while the disk fails.
 const MOST_SUSPENDED_AT_ONCE: usize = 1000;
 
@@ -124,18 +124,49 @@ impl Store {
         out.add_row(job.id, self.queues.name(job.queue), &job.body, counters, self.jobs.extras_at(index));
     }
 
+    /// The job of a delivery, unless something has happened to it since.
+    fn still_handed(&self, handed: &HandedJob) -> Option<JobIndex> {
+        self.jobs.find(&handed.id).filter(|index| {
+            let job = &self.jobs[*index];
+            job.is_in_flight()
+                && (job.nacks, job.additional_deliveries) == (handed.nacks, handed.additional_deliveries)
+        })
+    }
+
+    /// The reply with a job waits for the disk. Its worker is to have the retry time from when it gets the job.
+    pub(crate) fn renew_unsent(&mut self, handed: &HandedJob) {
+        let Some(index) = self.still_handed(handed) else { return };
+        let job = &self.jobs[index];
+        let lease = job.retry.millis().max(SHORTEST_PATIENCE);
+        if !job.is_at_most_once() && job.requeue_at < self.rt.now + lease {
+            self.set_due(index, Due::Leased(Some(lease)));
+        }
+    }
+
+    fn undo_delivery(&mut self, handed: &HandedJob, out: &mut Effects) -> Option<JobIndex> {
+        let index = self.still_handed(handed)?;
+        if self.jobs[index].is_at_most_once() {
+            self.jobs[index].flags.remove(JobFlags::DELIVERED);
+        } else {
+            self.uncount_delivery(index, out);
+        }
+        Some(index)
+    }
+
+    /// The body of a job could not be read for its worker. The delivery does not count, and the job waits a moment: at the head
+    /// of its queue it would hold up all others.
+    pub(crate) fn postpone_unread(&mut self, handed: &HandedJob, out: &mut Effects) {
+        if let Some(index) = self.undo_delivery(handed, out) {
+            self.set_due(index, Due::HeldBack(UNREAD_PAUSE));
+            self.mark_changed(index, Change::Standing);
+            self.tell_that_held_to(self.jobs[index].holders(), index, UNREAD_PAUSE, Counts::NONE, out);
+        }
+    }
+
     /// A job did not reach the worker that it was handed to: it goes back to its place in its queue, and the delivery does
     /// not count. Unless something has happened to it since.
     pub(crate) fn take_back(&mut self, handed: &HandedJob, out: &mut Effects) {
-        let Some(index) = self.jobs.find(&handed.id) else { return };
-        let job = &self.jobs[index];
-        let counters = (job.nacks, job.additional_deliveries);
-        if !job.is_in_flight() || counters != (handed.nacks, handed.additional_deliveries) {
-            return;
-        }
-        if job.is_at_most_once() {
-            self.jobs[index].flags.remove(JobFlags::DELIVERED);
-        }
+        let Some(index) = self.undo_delivery(handed, out) else { return };
         let name = self.jobs[index].queue;
         if self.enter_queue(index, Cause::Moved) {
             self.ready.push(name);

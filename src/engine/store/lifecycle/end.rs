@@ -6,12 +6,13 @@
 //! over before. Each job is counted once, with the reason that came first, by the node that learned it from its client or
 //! its clock.
 
+use crate::engine::api::body::JobBody;
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::phase::Phase;
-use crate::types::{Body, EndReason, Ended, Extras, UnixMillis};
+use crate::types::{EndReason, Ended, Extras, UnixMillis};
 
 impl Store {
     /// How many jobs have ended on this node since it was started, by reason.
@@ -87,7 +88,7 @@ impl Store {
         // Whoever needs confirmations of it says when to ask again.
         job.requeue_at = UnixMillis::NEVER;
         if job.is_shared() {
-            self.replace_body(index, Body::copied(b""));
+            self.replace_body(index, JobBody::copied(b""));
         }
         self.jobs.set_extras(index, Extras::NONE);
         true

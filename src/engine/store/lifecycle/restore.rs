@@ -3,6 +3,7 @@
 
 use super::Cause;
 use crate::aof::Standing;
+use crate::engine::api::body::JobBody;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
@@ -37,6 +38,10 @@ impl Store {
     pub(crate) fn restore_done(&mut self, index: JobIndex) {
         self.release_parked(index);
         self.set_state(index, Phase::Ended);
+        if self.jobs[index].body.spilled().is_some() {
+            // Its segment may be gone.
+            self.replace_body(index, JobBody::copied(b""));
+        }
     }
 
     /// All records have come: a job was queued at the end. If it had been delivered before, that worker has it no more.

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
+use crate::engine::api::body::JobBody;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::{SharedBlocks, block_bytes};
 use crate::engine::store::job::Job;
 use crate::engine::store::sharded::{Hashed, ShardedTable};
-use crate::types::Body;
 use crate::types::extras::KEY;
 
 /// Bodies from this length on are shared by the jobs that were made of one.
@@ -63,7 +63,7 @@ impl SeenBodies {
 
 impl Store {
     /// Gives a job that is accounted for another body.
-    pub(crate) fn replace_body(&mut self, index: JobIndex, body: Body) {
+    pub(crate) fn replace_body(&mut self, index: JobIndex, body: JobBody) {
         let job = &mut self.jobs[index];
         self.memory.sub_job(job);
         job.body = body;
@@ -91,19 +91,20 @@ impl Store {
 
     #[cold]
     fn share_equal_body(&mut self, index: JobIndex) {
+        let Ok(bytes) = self.jobs[index].body.bytes() else { return };
         if self.jobs.extras_at(index).get(KEY).is_some() {
             return;
         }
         let seen = &mut self.memory.seen_bodies;
-        let hash = seen.hasher.hash_one(self.jobs[index].body.bytes()) as u32;
+        let hash = seen.hasher.hash_one(bytes) as u32;
         let Some(entry) = seen.jobs.find_mut(hash, |entry| entry.hash == hash) else {
             return seen.jobs.insert(Seen { hash, job: index });
         };
         let other = std::mem::replace(&mut entry.job, index);
-        let is_equal = |job: &&Job| other != index && job.body.bytes() == self.jobs[index].body.bytes();
+        let is_equal = |job: &&Job| other != index && job.body.bytes() == Ok(bytes);
         let body = match self.jobs.get(other).filter(is_equal).map(|job| &job.body) {
             None => return,
-            Some(Body::Small(bytes)) => Body::Shared(Arc::new(bytes.to_vec())),
+            Some(JobBody::Small(bytes)) => JobBody::Shared(Arc::new(bytes.to_vec())),
             Some(shared) => shared.clone(),
         };
         self.replace_body(other, body.clone());

@@ -31,16 +31,17 @@ impl Store {
             has_outcome |= tag == KEEP || tag == WINDOW;
             has_targets |= tag == TARGETS;
         }
-        let mut bytes = 0;
+        // What follows from a job with a spilled body gets its reference.
+        let (mut bytes, body) = (0, job.body.bytes().map_or(0, <[u8]>::len));
         if has_outcome {
             let retains_body = self.policy(job.queue).keep_body;
             // A retained body is a copy, also of a body that other jobs share.
             let is_shared = may_be_derived(job) && extras.get(KEY).is_none();
-            let copied = if is_shared { job.body.len() } else { 0 };
+            let copied = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(copied));
         }
         if has_targets && (!job.delay.is_zero() || job.phase == Phase::Prepared) {
-            bytes += self.fan_out_bytes(extras, job.body.len());
+            bytes += self.fan_out_bytes(extras, body);
         }
         if bytes > 0 {
             self.jobs.reserve(index, bytes);

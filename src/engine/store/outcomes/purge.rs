@@ -11,9 +11,8 @@ use crate::engine::api::policy::Policy;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::QueuePolicy;
-use crate::engine::store::retained::KeptJob;
-use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SURVIVES_PURGE, WINDOW};
-use crate::types::{EndReason, Extras, JobId, Millis, UnixMillis};
+use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, RESULT, SPILLED, SURVIVES_PURGE, WINDOW};
+use crate::types::{EndReason, Extras, JobId, KeptJob, Millis, UnixMillis};
 
 /// How many outcomes one piece of the pass looks at.
 const AT_ONCE: usize = 1000;
@@ -97,6 +96,7 @@ impl Store {
         let len = extras.bytes().len();
         extras.remove(RESULT);
         extras.remove(KEPT);
+        extras.remove(SPILLED);
         if extras.bytes().len() < len || key_ends < until {
             self.log_outcome(id, key_ends, &extras);
         }

@@ -472,7 +472,7 @@ mod tests {
     use crate::types::Millis;
     use crate::types::extras::PRIORITY;
     use crate::types::value::ByteSize;
-    use crate::types::{Body, Ctime, Extras, JobId, Span32, UnixMillis};
+    use crate::types::{Ctime, Extras, JobId, Span32, UnixMillis};
 
     const NOW: UnixMillis = UnixMillis(5_000_000);
 
@@ -593,7 +593,7 @@ mod tests {
                 // One more byte would be too much.
                 let is_full = is_more(model.len() + 1, bytes + 1);
                 prop_assert_eq!(Capacity::of(&queue.policy).is_full(queue.len() as u64, queue.bytes()), is_full);
-                let job = Job { body: Body::copied(&vec![b'x'; len]), ..sample(number as u32, at) };
+                let job = Job { body: crate::engine::api::body::JobBody::copied(&vec![b'x'; len]), ..sample(number as u32, at) };
                 let job = add(&mut jobs, job, priority);
                 model.push((priority, at, jobs[job].id));
                 let has_excess = queue.push(&mut jobs, job, NOW);

@@ -5,7 +5,8 @@ import { count, make, size, span } from './words.js';
 
 /** @typedef {{ id: string, address: string | null, port: number, myself: boolean, state: keyof typeof STATES, leaving: boolean, linked: boolean, heard: number | null }} Member */
 /** @typedef {{ used: number, max: number }} Memory */
-/** @typedef {{ id: string, version: string, uptime: number, memory: Memory, jobs: number, clients: number, aof: { enabled: boolean, bytes: number, failure: string | null } }} Report */
+/** @typedef {{ status: string, bodies: number, bytes: number, max: number }} Spill */
+/** @typedef {{ id: string, version: string, uptime: number, memory: Memory, jobs: number, clients: number, aof: { enabled: boolean, bytes: number, failure: string | null }, spill?: Spill }} Report */
 
 export const path = 'api/nodes';
 
@@ -31,6 +32,17 @@ function aofState({ enabled, bytes, failure }) {
 }
 
 /**
+ * @param {Spill} spill
+ * @returns {string | Element}
+ */
+function spillState({ status, bodies, bytes, max }) {
+  const title = `${count(bodies)} bodies; at most ${size(max)}`;
+  if (status === 'off' && bytes === 0) return 'off';
+  if (status === 'off' || status === 'ok') return make('span', { title }, size(bytes));
+  return make('span', { class: 'bad', title }, `${size(bytes)}, ${status.replace('-', ' ')}`);
+}
+
+/**
  * @param {Member[]} members
  * @param {Report[]} reports Missing for nodes that are down or run an older release.
  */
@@ -47,6 +59,7 @@ export function draw(members, reports) {
       cell('jobs', 'number', report ? count(report.jobs) : '–'),
       cell('clients', 'number', report ? count(report.clients) : '–'),
       cell('AOF', 'number', report ? aofState(report.aof) : '–'),
+      cell('spilled', 'number', report?.spill ? spillState(report.spill) : '–'),
       cell('version', '', report?.version ?? '–'),
       cell('uptime', 'number', report ? span(report.uptime) : '–'),
       cell('last seen', 'number', member.myself || member.heard === null ? '–' : `${span(member.heard)} ago`));

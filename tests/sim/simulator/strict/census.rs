@@ -8,10 +8,12 @@ use std::collections::BTreeSet;
 use disque::aof::{JobRecord, Record};
 use disque::engine::{Engine, Walk};
 use disque::types::extras::{ATTRIBUTES, DEAD_LETTER, GROUP, PREPARED, PRIORITY, Pairs};
-use disque::types::{JobId, JobImage};
+use disque::types::{BodyArg, JobId, JobImage, SpilledBody};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::super::sim_disk::SimDisk;
+use super::super::spill;
 use super::MS;
 use super::history::{Job, Sample, from_unix_ms, text};
 use super::scenario::Nodes;
@@ -31,13 +33,19 @@ pub struct Census {
 }
 
 impl Census {
-    pub fn scan(&mut self, node: usize, engine: &Engine, now: u64) {
+    pub fn scan(&mut self, node: usize, engine: &Engine, disk: &SimDisk, now: u64) {
         self.scans += 1;
         let mut walk = Walk::Start;
         while matches!(walk, Walk::Start | Walk::Jobs(_)) {
             walk = engine.walk(walk, usize::MAX, |record| {
                 if let Record::Job(JobRecord { image, .. }) = record {
-                    let index = self.index_of(image);
+                    let index = match SpilledBody::of(&image.extras) {
+                        Some(at) => self.index_of(&JobImage {
+                            body: BodyArg::Owned(spill::peek(disk, at)),
+                            ..image.clone()
+                        }),
+                        None => self.index_of(image),
+                    };
                     self.seen[index] = (self.scans, image.state == JobRecord::QUEUED);
                     if self.jobs[index].samples.last().is_none_or(|sample| sample.held == 0) {
                         self.live.insert(index);

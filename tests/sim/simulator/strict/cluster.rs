@@ -26,6 +26,8 @@ struct Open {
     /// Which process of the node got it.
     life: u32,
     hold: Option<Wait>,
+    /// When its bodies are read; `None` if its connection is closed for a failed read.
+    ready_at: Option<u64>,
 }
 
 pub struct Cluster {
@@ -47,6 +49,7 @@ impl Cluster {
             joiners: hosts - scenario.nodes,
             second_cluster: 0,
             rc1: 0,
+            spills: scenario.spills,
             node_timeout_ms: scenario.node_timeout_ms,
             addresses: Addresses::One,
             latency: (scenario.latency / 4, scenario.latency),
@@ -91,7 +94,7 @@ impl Cluster {
         let (index, now) = (self.calls.len(), self.now());
         let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
         let mut result = parse_error(&args).map(|error| (now, Reply::Invalid(error)));
-        self.open.insert(index, Open { life: self.world.nodes[node].life, hold: None });
+        self.open.insert(index, Open { life: self.world.nodes[node].life, hold: None, ready_at: Some(0) });
         if result.is_none() {
             // A refusal of the shell arrives where the operator's replies do.
             self.world.operator_reply = None;
@@ -115,23 +118,24 @@ impl Cluster {
             }
             let fingerprint = (engine.job_counts(), engine.memory_use().total() + 1);
             if (looked.0, looked.2) != (state.life, fingerprint) {
-                self.census.scan(node, engine, now);
+                self.census.scan(node, engine, &state.disk.files, now);
             }
             *looked = (state.life, state.steps, fingerprint);
         }
-        for LocalReply { client, bytes, hold } in self.world.local_replies.drain(..) {
+        for LocalReply { client, bytes, hold, ready_at } in self.world.local_replies.drain(..) {
             let index = (client.0 - FIRST_LOCAL_CLIENT) as usize;
             let call = &mut self.calls[index];
             assert!(call.result.is_none(), "two replies to {}", call.words.join(" "));
-            call.result = Some((now, decode(&bytes)));
-            self.open.entry(index).and_modify(|open| open.hold = hold);
+            call.result = ready_at.map(|_| (now, decode(&bytes)));
+            self.open.entry(index).and_modify(|open| (open.hold, open.ready_at) = (hold, ready_at));
         }
         self.open.retain(|index, open| {
             let call = &mut self.calls[*index];
             let state = &self.world.nodes[call.node];
-            let lives = state.runs() && state.life == open.life;
+            let lives = state.runs() && state.life == open.life && open.ready_at.is_some();
             let is_released = |wait| lives && state.log.as_ref().is_some_and(|log| log.lets_go(wait));
-            call.answered = call.result.is_some() && open.hold.is_none_or(is_released);
+            call.answered =
+                call.result.is_some() && open.hold.is_none_or(is_released) && open.ready_at <= Some(now);
             if call.answered || !lives {
                 call.finished = now;
                 self.finished.push(*index);

@@ -66,6 +66,8 @@ kinds! {
     MemoryHigh = "memory-high",
     /// 97 % are.
     MemoryFull = "memory-full",
+    /// Most reads of spilled bodies fail. The node drops replicas that stay unreadable.
+    ReadErrors = "read-errors",
 }
 
 impl Kind {
@@ -75,7 +77,7 @@ impl Kind {
 
     /// Whether it stops a process or changes the membership. The fault model has one of these at a time.
     pub fn is_exclusive(self) -> bool {
-        self.is_crash() || (self.is_routine() && self != Kind::Rewrite)
+        self.is_crash() || self == Kind::ReadErrors || (self.is_routine() && self != Kind::Rewrite)
     }
 
     pub fn is_crash(self) -> bool {
@@ -90,7 +92,7 @@ impl Kind {
     /// Whether the node may lose what it has confirmed.
     pub fn loses_data(self, aof: Option<SyncPolicy>) -> bool {
         match self {
-            Kind::DiskLoss | Kind::NodeLoss => true,
+            Kind::DiskLoss | Kind::NodeLoss | Kind::ReadErrors => true,
             Kind::Crash | Kind::CrashMidStep => aof.is_none(),
             Kind::PowerLoss => aof != Some(SyncPolicy::Always),
             _ => false,
@@ -101,7 +103,9 @@ impl Kind {
     pub fn applies_to(self, aof: Option<SyncPolicy>) -> bool {
         match self {
             Kind::Blackout => aof == Some(SyncPolicy::Always),
-            Kind::Restart | Kind::Rewrite | Kind::DiskLoss | Kind::DiskFull => aof.is_some(),
+            Kind::Restart | Kind::Rewrite | Kind::DiskLoss | Kind::DiskFull | Kind::ReadErrors => {
+                aof.is_some()
+            }
             _ => true,
         }
     }

@@ -21,6 +21,8 @@ const MOST_HOSTS: usize = 7;
 pub struct Selection {
     /// No faults, only routine operations.
     pub routine: bool,
+    /// Every node has an AOF, and moves every body to a segment.
+    pub spill: bool,
     /// If given, every run has exactly these features, operations and faults.
     pub only: Option<Vec<String>>,
     /// Every run has these.
@@ -54,7 +56,10 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
     let scenario = Scenario {
         seed,
         nodes: chance.pick(&[3, 3, 3, 4, 4, 5, 5, 6, 7]).min(selection.most_nodes.unwrap_or(7).max(3)),
-        aof: chance.pick(&[None, always, always, Some(SyncPolicy::EverySecond), Some(SyncPolicy::No)]),
+        aof: chance
+            .pick(&[None, always, always, Some(SyncPolicy::EverySecond), Some(SyncPolicy::No)])
+            .or(always.filter(|_| selection.spill)),
+        spills: selection.spill,
         node_timeout_ms: chance.pick(&[1000, 2000, 2000, 5000, 15_000]),
         latency: chance.pick(&[200, 2000, 2000, 20_000]),
         skew: chance.pick(&[0, 0, 10_000]),
@@ -114,6 +119,7 @@ fn draw_features(
             .is_none_or(|kind| kind.applies_to(aof) && (kind.is_routine() || !selection.routine));
         fits && is_implemented(feature)
             && !named(&selection.without, feature)
+            && (*feature != Kind::ReadErrors.name() || selection.spill)
             && (*feature != "SYNC" || aof.is_some())
     });
     if Kind::ALL.iter().any(|kind| kind.loses_data(aof) && enabled.contains(kind.name())) {

@@ -166,13 +166,14 @@ impl Operator {
             }
             Kind::MemoryHigh => nodes_in(nodes).for_each(|node| use_memory(cluster, node, 80)),
             Kind::MemoryFull => use_memory(cluster, node, 97),
+            Kind::ReadErrors => cluster.world.nodes[node].disk.unreadable_until = now + order.lasts,
             _ => faults_of(&order).iter().for_each(|fault| cluster.world.apply(0, fault)),
         }
         if kind == Kind::NodeLoss {
             self.retire(cluster, node);
         }
         if loses_data
-            && !matches!(kind, Kind::CrashMidStep)
+            && !matches!(kind, Kind::CrashMidStep | Kind::ReadErrors)
             && (kind != Kind::PowerLoss || self.aof.is_none())
         {
             cluster.census.clear(node, now);

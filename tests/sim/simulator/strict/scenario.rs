@@ -36,6 +36,8 @@ pub struct Scenario {
     /// The nodes at the start. Those that join have the next numbers.
     pub nodes: usize,
     pub aof: Option<SyncPolicy>,
+    /// Every body moves to a segment. It needs an AOF.
+    pub spills: bool,
     pub node_timeout_ms: u64,
     /// The longest one-way latency.
     pub latency: u64,
@@ -133,6 +135,7 @@ impl Scenario {
             seed: 0,
             nodes: 3,
             aof: None,
+            spills: false,
             node_timeout_ms: 2000,
             latency: 2000,
             skew: 0,
@@ -154,6 +157,7 @@ impl Scenario {
             ("aof", value) => self.aof = AOF_WORDS.iter().find(|(_, word)| *word == value)?.0,
             ("node-timeout", value) => self.node_timeout_ms = value.parse().ok()?,
             ("latency", value) => self.latency = value.parse().ok().filter(|latency| *latency >= 100)?,
+            ("spill", value) => self.spills = value.parse().ok()?,
             ("skew", value) => self.skew = value.parse().ok()?,
             _ => return None,
         }
@@ -217,9 +221,10 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Scenario { seed, nodes, node_timeout_ms, latency, skew, .. } = self;
         let aof = AOF_WORDS.iter().find(|(policy, _)| *policy == self.aof).map_or("", |(_, word)| word);
+        let spill = if self.spills { " spill=true" } else { "" };
         writeln!(
             f,
-            "cluster seed={seed} nodes={nodes} aof={aof} node-timeout={node_timeout_ms} latency={latency} skew={skew}"
+            "cluster seed={seed} nodes={nodes} aof={aof} node-timeout={node_timeout_ms} latency={latency} skew={skew}{spill}"
         )?;
         for Step { at_ms, node, action } in &self.steps {
             let action = match action {

@@ -35,6 +35,7 @@ fn simplifications(scenario: &Scenario) -> Vec<Scenario> {
     let mut all = vec![
         Scenario { nodes: (scenario.nodes - 1).max(3), ..scenario.clone() },
         Scenario { aof: None, ..scenario.clone() },
+        Scenario { spills: false, ..scenario.clone() },
         Scenario { skew: 0, ..scenario.clone() },
     ];
     for (index, step) in scenario.steps.iter().enumerate() {

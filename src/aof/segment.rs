@@ -1,0 +1,260 @@
+//! Segments: immutable files with the bodies that do not fit in memory.
+//!
+//! A segment begins with 16 bytes: the magic `DQAOFSEG`, the version 1 and its number, four bytes each and little-endian.
+//! Bodies follow without gaps:
+//!
+//! | offset | size | field                               |
+//! |--------|------|-------------------------------------|
+//! | 0      | 4    | CRC-32C of the first 256 bytes      |
+//! | 4      | 4    | CRC-32C of the whole body           |
+//! | 8      | n    | body                                |
+//!
+//! A record of the log holds segment, offset and length. Both checksums cover these three as well, so a body is valid in one
+//! place only. No record names a segment before it is durable, so a segment needs no temporary name.
+//!
+//! A segment that has only its header was emptied to free a full disk: the jobs that records place in it are over.
+
+use std::io;
+use std::sync::Arc;
+
+use super::chain::Names;
+use super::layer::{FileLayer, uninterrupted, write_all};
+use super::writer::Failure;
+use crate::types::{ReadFailure, SpilledBody};
+
+/// The length of a segment's header.
+pub(crate) const SEGMENT_HEADER_LEN: u64 = 16;
+
+const MAGIC: [u8; 8] = *b"DQAOFSEG";
+const VERSION: u32 = 1;
+/// How much is written at once.
+const PIECE: usize = 256 << 10;
+
+/// A body that is to go into a segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BodySource<'a> {
+    Bytes(&'a [u8]),
+    Shared(&'a Arc<Vec<u8>>),
+    /// In another segment.
+    Spilled(SpilledBody),
+}
+
+impl BodySource<'_> {
+    pub(crate) fn len(self) -> usize {
+        match self {
+            BodySource::Bytes(bytes) => bytes.len(),
+            BodySource::Shared(bytes) => bytes.len(),
+            BodySource::Spilled(at) => at.len as usize,
+        }
+    }
+}
+
+#[derive(Debug)]
+enum Part {
+    /// From this offset on in the segment's own buffer.
+    Copied(usize),
+    Shared(Arc<Vec<u8>>),
+    Spilled(SpilledBody),
+}
+
+/// What a new segment is to hold.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct NewSegment {
+    number: u32,
+    size: u64,
+    parts: Vec<(SpilledBody, Part)>,
+    copied: Vec<u8>,
+}
+
+/// The bodies that a new segment lacks because their old segments could not be read, by their old places.
+pub type Unmoved = Vec<(SpilledBody, ReadFailure)>;
+
+impl NewSegment {
+    /// `capacity` is about how many bytes will be copied.
+    pub(crate) fn new(number: u32, capacity: usize) -> NewSegment {
+        NewSegment {
+            number,
+            size: SEGMENT_HEADER_LEN,
+            parts: Vec::new(),
+            copied: Vec::with_capacity(capacity),
+        }
+    }
+
+    /// Its number.
+    pub fn number(&self) -> u32 {
+        self.number
+    }
+
+    /// The size of its file.
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Whether it takes its bodies from other segments, and so frees more than it takes.
+    pub fn is_compaction(&self) -> bool {
+        matches!(self.parts.first(), Some((_, Part::Spilled(_))))
+    }
+
+    /// Appends a body, and returns its index.
+    pub(crate) fn add(&mut self, source: BodySource<'_>) -> usize {
+        let offset = u32::try_from(self.size).expect("a segment ends with the body that fills it");
+        let at = SpilledBody { segment: self.number, offset, len: source.len() as u32 };
+        let part = match source {
+            BodySource::Bytes(bytes) => {
+                self.copied.extend_from_slice(bytes);
+                Part::Copied(self.copied.len() - bytes.len())
+            }
+            BodySource::Shared(bytes) => Part::Shared(Arc::clone(bytes)),
+            BodySource::Spilled(old) => Part::Spilled(old),
+        };
+        self.size += at.size();
+        self.parts.push((at, part));
+        self.parts.len() - 1
+    }
+
+    /// The place of the body with this index, if that body is `source`.
+    pub(crate) fn place_of(&self, index: usize, source: BodySource<'_>) -> Option<SpilledBody> {
+        let (at, part) = &self.parts[index];
+        let is_equal = match (part, source) {
+            (Part::Copied(start), BodySource::Bytes(bytes)) => self.copy_at(*start, *at) == bytes,
+            (Part::Copied(start), BodySource::Shared(bytes)) => self.copy_at(*start, *at) == &bytes[..],
+            (Part::Shared(own), BodySource::Shared(bytes)) => own == bytes,
+            (Part::Spilled(old), BodySource::Spilled(now)) => *old == now,
+            _ => false,
+        };
+        is_equal.then_some(*at)
+    }
+
+    fn copy_at(&self, start: usize, at: SpilledBody) -> &[u8] {
+        &self.copied[start..][..at.len as usize]
+    }
+
+    /// Writes the file and makes it durable. After a failure it is removed, if that is possible.
+    pub fn write<L: FileLayer>(&self, layer: &mut L, names: &Names) -> Result<Unmoved, Failure> {
+        let name = names.segment(self.number);
+        let written = self.write_file(layer, names, &name);
+        if written.is_err() {
+            let _ = layer.remove(&name);
+        }
+        written
+    }
+
+    fn write_file<L: FileLayer>(&self, layer: &mut L, names: &Names, name: &str) -> Result<Unmoved, Failure> {
+        let file = uninterrupted(|| layer.create(name)).map_err(|error| Failure::new("open", &error))?;
+        let mut buffer = [&MAGIC[..], &VERSION.to_le_bytes(), &self.number.to_le_bytes()].concat();
+        let (mut written, mut unmoved, mut reader) = (0, Vec::new(), SegmentReader::default());
+        let mut write = |layer: &mut L, bytes: &[u8]| {
+            write_all(layer, &file, written, bytes).map_err(|error| Failure::new("write", &error))?;
+            written += bytes.len() as u64;
+            Ok(())
+        };
+        for (at, part) in &self.parts {
+            let moved;
+            let body = match part {
+                Part::Copied(start) => self.copy_at(*start, *at),
+                Part::Shared(bytes) => bytes,
+                Part::Spilled(old) => {
+                    moved = reader.read(layer, names, *old, old.len as usize).unwrap_or_else(|failure| {
+                        unmoved.push((*old, failure));
+                        vec![0; old.len as usize]
+                    });
+                    &moved
+                }
+            };
+            let (head, whole) = checksums(*at, body);
+            buffer.extend(head.into_iter().chain(whole));
+            let (buffered, direct) = body.split_at(if body.len() < PIECE { body.len() } else { 0 });
+            buffer.extend_from_slice(buffered);
+            if buffer.len() >= PIECE || !direct.is_empty() {
+                write(layer, &buffer)?;
+                write(layer, direct)?;
+                buffer.clear();
+            }
+        }
+        write(layer, &buffer)?;
+        uninterrupted(|| layer.sync(&file)).map_err(|error| Failure::new("fsync", &error))?;
+        uninterrupted(|| layer.sync_dir()).map_err(|error| Failure::new("fsync of the directory", &error))?;
+        Ok(unmoved)
+    }
+}
+
+/// The checksums of the head of a body, and of all bytes that are given.
+fn checksums(at: SpilledBody, body: &[u8]) -> ([u8; 4], [u8; 4]) {
+    let (head, rest) = body.split_at(body.len().min(SpilledBody::HEAD));
+    let of_head = crc32c::crc32c_append(crc32c::crc32c(&at.to_bytes()), head);
+    (of_head.to_le_bytes(), crc32c::crc32c_append(of_head, rest).to_le_bytes())
+}
+
+/// Verifies what was read at a body's place, its checksums and either its head or all of it, and returns the body's bytes.
+pub(crate) fn verify_body(at: SpilledBody, mut read: Vec<u8>) -> Result<Vec<u8>, ReadFailure> {
+    let (stored, body) = read.split_at(SpilledBody::CHECKSUMS);
+    let (head, whole) = checksums(at, body);
+    if stored[..4] != head || (body.len() == at.len as usize && stored[4..] != whole) {
+        return Err(ReadFailure::Corrupt);
+    }
+    read.drain(..SpilledBody::CHECKSUMS);
+    Ok(read)
+}
+
+/// Reads `wanted` bytes of a body from its open segment: the head, or all.
+pub(crate) fn read_body<L: FileLayer>(
+    layer: &mut L,
+    file: &L::File,
+    at: SpilledBody,
+    wanted: usize,
+) -> Result<Vec<u8>, ReadFailure> {
+    let (mut bytes, mut read) = (vec![0; SpilledBody::CHECKSUMS + wanted], 0);
+    while read < bytes.len() {
+        match uninterrupted(|| layer.read(file, u64::from(at.offset) + read as u64, &mut bytes[read..])) {
+            Ok(0) => return Err(ReadFailure::Corrupt),
+            Ok(len) => read += len,
+            Err(_) => return Err(ReadFailure::Unreadable),
+        }
+    }
+    verify_body(at, bytes)
+}
+
+/// Reads bodies, and keeps the last segment open.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SegmentReader<F> {
+    open: Option<(u32, F)>,
+}
+
+impl<F> Default for SegmentReader<F> {
+    fn default() -> SegmentReader<F> {
+        SegmentReader { open: None }
+    }
+}
+
+impl<F> SegmentReader<F> {
+    /// Reads `wanted` bytes of a body: its head, or all. A missing file may be put back, so that is no corruption.
+    pub fn read<L: FileLayer<File = F>>(
+        &mut self,
+        layer: &mut L,
+        names: &Names,
+        at: SpilledBody,
+        wanted: usize,
+    ) -> Result<Vec<u8>, ReadFailure> {
+        let file = match self.open.take() {
+            Some((number, file)) if number == at.segment => file,
+            _ => uninterrupted(|| layer.open(&names.segment(at.segment)))
+                .map_err(|_| ReadFailure::Unreadable)?,
+        };
+        let (_, file) = self.open.insert((at.segment, file));
+        read_body(layer, file, at, wanted)
+    }
+}
+
+/// The numbers and sizes of the segments in a directory. Reads none of them.
+pub fn list_segments<L: FileLayer>(layer: &mut L, names: &Names) -> io::Result<Vec<(u32, u64)>> {
+    let listed = uninterrupted(|| layer.list())?;
+    let mut segments = Vec::new();
+    for (number, name) in listed.iter().filter_map(|name| Some((names.segment_number(name)?, name))) {
+        let file = uninterrupted(|| layer.open(name))?;
+        segments.push((number, uninterrupted(|| layer.size(&file))?));
+    }
+    segments.sort_unstable();
+    Ok(segments)
+}

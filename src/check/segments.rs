@@ -1,0 +1,139 @@
+//! The segments that a log refers to: verifying them, giving up the jobs whose bodies are lost, and reading bodies back.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use super::files::{append, split};
+use super::jobs::Jobs;
+use super::progress::Progress;
+use super::{Terminal, convert};
+use crate::aof::{
+    Chain, FileLayer, Framer, HEADER_LEN, Names, Record, Rewriter, SEGMENT_HEADER_LEN, SegmentReader,
+    list_segments,
+};
+use crate::disk::OsFiles;
+use crate::types::extras::SPILLED;
+use crate::types::{BodyArg, Extras, JobId, ReadFailure, SpilledBody, UnixMillis, inline_retained_body};
+
+/// Keeps a running server from deleting segments until the result is dropped. Not every file system has such locks.
+pub(super) fn keep_segments(dir: &Path) -> Option<File> {
+    File::open(dir).ok().filter(|dir| dir.lock_shared().is_ok())
+}
+
+/// A spilled body, and whether an outcome has it or a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Reference {
+    pub(super) at: SpilledBody,
+    pub(super) id: JobId,
+    pub(super) is_retained: bool,
+}
+
+/// What was found in the segments.
+#[derive(Debug, Default)]
+pub(super) struct Segments {
+    /// Number and size of those that are referred to.
+    pub(super) count: u64,
+    pub(super) bytes: u64,
+    pub(super) bodies: u64,
+    /// What is wrong with which file, and for how many bodies.
+    pub(super) damaged: BTreeMap<(String, &'static str), u64>,
+    /// The bodies that are gone for good.
+    pub(super) lost: Vec<Reference>,
+}
+
+/// Reads every body that is still needed.
+pub(super) fn verify(
+    path: &Path,
+    jobs: &Jobs,
+    now: UnixMillis,
+    terminal: &mut Terminal<'_>,
+) -> io::Result<Segments> {
+    let (references, mut found) = (jobs.references(now), Segments::default());
+    if references.is_empty() {
+        return Ok(found);
+    }
+    let (dir, name) = split(path);
+    let (mut layer, names, mut reader) = (OsFiles::new(&dir)?, Names::new(&name), SegmentReader::default());
+    let sizes = BTreeMap::from_iter(list_segments(&mut layer, &names)?);
+    let mut progress = Progress::new(terminal.progress, sizes.values().sum());
+    for references in references.chunk_by(|a, b| a.at.segment == b.at.segment) {
+        let number = references[0].at.segment;
+        let size = sizes.get(&number).copied();
+        if size.is_some_and(|size| size <= SEGMENT_HEADER_LEN) {
+            continue;
+        }
+        found.count += 1;
+        found.bytes += size.unwrap_or(0);
+        found.bodies += references.len() as u64;
+        for reference in references {
+            let fault = match size
+                .map(|_| reader.read(&mut layer, &names, reference.at, reference.at.len as usize))
+            {
+                Some(Ok(_)) => continue,
+                Some(Err(ReadFailure::Unreadable)) => "unreadable",
+                Some(Err(ReadFailure::Corrupt)) => "corrupt",
+                None => "missing",
+            };
+            *found.damaged.entry((names.segment(number), fault)).or_default() += 1;
+            found.lost.push(*reference);
+        }
+        progress.at(found.bytes);
+    }
+    Ok(found)
+}
+
+/// Appends a log that removes these jobs and outcomes.
+pub(super) fn give_up(dir: &Path, names: &Names, lost: &[Reference]) -> io::Result<()> {
+    let mut layer = OsFiles::new(dir)?;
+    let chain = names.chain(&layer.list()?).map_err(io::Error::other)?;
+    let (number, origin) = (chain.logs.last().map_or(1, |last| last + 1), convert::origin()?);
+    let mut rewriter = Rewriter::new(layer.clone(), names.clone(), &Chain::default());
+    rewriter.allow_references(true);
+    let log = rewriter.make_log(number, origin).map_err(convert::failed)?;
+    let (mut framer, mut bytes, mut payload) =
+        (Framer::new(origin.salt, HEADER_LEN as u64), Vec::new(), Vec::new());
+    for &Reference { id, is_retained, .. } in lost {
+        let record = match is_retained {
+            true => Record::Trace { id, until: UnixMillis(0), extras: Extras::NONE },
+            false => Record::Forgotten { id },
+        };
+        payload.clear();
+        record.encode(&mut payload);
+        framer.frame(record.kind(), &payload, &mut bytes);
+    }
+    append(&mut layer, &log.file, log.size, &mut bytes)?;
+    layer.sync(&log.file)
+}
+
+/// Puts spilled bodies back into their records.
+pub(super) struct Inliner {
+    layer: OsFiles,
+    names: Names,
+    reader: SegmentReader<<OsFiles as FileLayer>::File>,
+}
+
+impl Inliner {
+    pub(super) fn new(source: &Path) -> io::Result<Inliner> {
+        let (dir, name) = split(source);
+        Ok(Inliner { layer: OsFiles::new(&dir)?, names: Names::new(&name), reader: SegmentReader::default() })
+    }
+
+    /// The record without a reference; `None` if its body cannot be read.
+    pub(super) fn inline<'a>(&mut self, mut record: Record<'a>) -> Option<Record<'a>> {
+        let mut read =
+            |at: SpilledBody| self.reader.read(&mut self.layer, &self.names, at, at.len as usize).ok();
+        match &mut record {
+            Record::Job(job) if let Some(at) = SpilledBody::of(&job.image.extras) => {
+                job.image.body = BodyArg::Owned(read(at)?);
+                job.image.extras.remove(SPILLED);
+            }
+            Record::Trace { extras, .. } if let Some(at) = SpilledBody::of(extras) => {
+                *extras = inline_retained_body(extras, &read(at)?);
+            }
+            _ => {}
+        }
+        Some(record)
+    }
+}

@@ -1,0 +1,53 @@
+//! A replica whose spilled body is lost is dropped, and the other holders are asked to replace it.
+
+use super::pending::Then;
+use super::{Replicator, ack};
+use crate::engine::api::effect::Effects;
+use crate::engine::api::reply::Refusal;
+use crate::engine::store::Store;
+use crate::engine::store::job::Job;
+use crate::engine::store::phase::Phase;
+use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
+
+impl Replicator {
+    /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
+    pub(crate) fn drop_corrupt(
+        &mut self,
+        store: &mut Store,
+        id: JobId,
+        at: SpilledBody,
+        out: &mut Effects,
+    ) -> bool {
+        let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body.spilled() == Some(at));
+        let Some(index) = index.filter(|index| store.jobs[*index].phase != Phase::Ended) else {
+            return false;
+        };
+        let others = store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
+        tracing::error!(
+            job = %id,
+            segment = at.segment,
+            other_holders = others.len(),
+            "a spilled body is corrupt or unreadable; this node drops its copy of the job"
+        );
+        let then = match store.jobs[index].phase {
+            Phase::Replicating => self.end_waiting(store, index),
+            _ => Then::Nothing,
+        };
+        store.drop_record(index);
+        self.not_created(store, then, Refusal::GoneBeforeReplicated, out);
+        others.iter().for_each(|node| ack::disown(store, node, id, out));
+        if let Then::End(source, _) = then {
+            // It would be handed off again with the same body.
+            self.drop_corrupt(store, source, at, out);
+        }
+        true
+    }
+}
+
+/// Whether a node that is in reach has confirmed a replica of the job.
+pub(crate) fn has_other_replica(store: &Store, id: &JobId) -> bool {
+    let others = store.nodes.without_leaving(store.nodes.responsive());
+    let is_held =
+        |job: &Job| !job.is_at_most_once() && !job.replicas.confirmed().intersection(others).is_empty();
+    store.jobs.find(id).is_some_and(|index| is_held(&store.jobs[index]))
+}

@@ -1,0 +1,105 @@
+//! Who has a body: a job, or the outcome that retains it.
+
+use crate::aof::BodySource;
+use crate::engine::api::body::JobBody;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::reply::{JobDetails, Reply};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::Job;
+use crate::engine::store::journal::Change;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{KEPT, SPILLED};
+use crate::types::{Extras, JobId, KeptJob, SpilledBody, spill_retained_body};
+
+/// A slot may get another job. That does no harm, since a body is compared before it is replaced by a reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Owner {
+    Job(u32),
+    Outcome(JobId),
+}
+
+/// A job that waits for its replicas has no record yet, and will probably be sent again.
+pub(super) fn body_of_job(job: &Job) -> Option<BodySource<'_>> {
+    match (&job.body, job.phase) {
+        (_, Phase::Ended) => None,
+        (JobBody::Spilled(at), _) => Some(BodySource::Spilled(*at)),
+        (_, Phase::Replicating) => None,
+        (JobBody::Small(bytes), _) => Some(BodySource::Bytes(bytes)),
+        (JobBody::Shared(bytes), _) => Some(BodySource::Shared(bytes)),
+    }
+}
+
+pub(super) fn body_of_outcome<'a>(extras: &'a Extras<'_>) -> Option<BodySource<'a>> {
+    let kept = KeptJob::read(extras.get(KEPT)?)?;
+    Some(SpilledBody::of(extras).map_or(BodySource::Bytes(kept.body), BodySource::Spilled))
+}
+
+impl Store {
+    pub(super) fn body_of(&self, owner: Owner) -> Option<BodySource<'_>> {
+        match owner {
+            Owner::Job(slot) => body_of_job(self.jobs.get(JobIndex(slot))?),
+            Owner::Outcome(id) => body_of_outcome(&self.outcomes.get(&id)?.extras),
+        }
+    }
+
+    pub(super) fn id_of(&self, owner: Owner) -> JobId {
+        match owner {
+            Owner::Job(slot) => self.jobs[JobIndex(slot)].id,
+            Owner::Outcome(id) => id,
+        }
+    }
+
+    /// Replaces a body by the place of an equal one, and logs that.
+    pub(super) fn refer_to(&mut self, owner: Owner, at: SpilledBody) {
+        match owner {
+            Owner::Job(slot) => {
+                let index = JobIndex(slot);
+                self.replace_body(index, JobBody::Spilled(at));
+                if self.jobs[index].has_extras() {
+                    self.reserve_memory_for(index);
+                }
+                self.mark_changed(index, Change::New);
+            }
+            Owner::Outcome(id) => {
+                let outcome = self.outcomes.get(&id).expect("its body was just compared");
+                self.replace_outcome(id, outcome.until, spill_retained_body(&outcome.extras, at));
+            }
+        }
+    }
+
+    /// Removes the retained job from an outcome, if its body is at this place. Other holders have their own.
+    pub(crate) fn drop_retained_body(&mut self, id: JobId, at: SpilledBody) -> bool {
+        let outcome = self.outcomes.get(&id).filter(|outcome| SpilledBody::of(&outcome.extras) == Some(at));
+        let Some(outcome) = outcome else { return false };
+        let (until, mut extras) = (outcome.until, outcome.extras.clone());
+        extras.remove(KEPT);
+        extras.remove(SPILLED);
+        self.replace_outcome(id, until, extras);
+        true
+    }
+
+    /// Has the driver read the bodies that the details in a reply lack.
+    pub(crate) fn show_bodies(&self, reply: &Reply, out: &mut Effects) {
+        match reply {
+            Reply::Job(job) | Reply::JobAndWorker(job) => self.show_body(job, out),
+            Reply::JobScanAll { jobs, .. } => jobs.iter().for_each(|job| self.show_body(job, out)),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn show_body(&self, details: &JobDetails, out: &mut Effects) {
+        if details.body.is_none()
+            && details.queue.is_some()
+            && let Some(at) = self.jobs.find(&details.id).and_then(|index| self.jobs[index].body.spilled())
+        {
+            out.show_body(details.id, at);
+        }
+    }
+
+    pub(crate) fn audit_segments(&self) -> Result<(), String> {
+        let of_jobs = self.jobs.iter().filter_map(|(_, job)| job.body.spilled());
+        let of_outcomes = self.outcomes.from(0).filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras));
+        self.memory.segments.audit(of_jobs.chain(of_outcomes))
+    }
+}

@@ -1,0 +1,193 @@
+//! The segments of this node, and how much of each is still referred to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::aof::SEGMENT_HEADER_LEN;
+use crate::types::SpilledBody;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Segment {
+    /// The size of the file. `None` if records name it and it does not exist.
+    size: Option<u64>,
+    references: u64,
+    /// The sizes of the referenced bodies. A shared body counts once for each reference.
+    referenced_bytes: u64,
+    /// It is being written, or its bodies are being assigned to their jobs.
+    is_new: bool,
+    /// Some of its bodies live on in other segments.
+    was_compacted: bool,
+}
+
+impl Segment {
+    fn is_in_use(&self) -> bool {
+        self.references > 0 || self.is_new
+    }
+
+    /// The bytes that are referred to, and those that only compaction can free.
+    fn live_and_dead(&self) -> (u64, u64) {
+        let bodies = self.size.unwrap_or(0).saturating_sub(SEGMENT_HEADER_LEN);
+        let live = self.referenced_bytes.min(bodies);
+        (live, if self.references == 0 || self.is_new { 0 } else { bodies - live })
+    }
+}
+
+/// Sums over all segments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub(crate) bodies: u64,
+    pub(crate) size: u64,
+    pub(crate) live: u64,
+    pub(crate) dead: u64,
+}
+
+impl Totals {
+    fn count(&mut self, segment: &Segment, change: impl Fn(&mut u64, u64)) {
+        let (live, dead) = segment.live_and_dead();
+        change(&mut self.bodies, segment.references);
+        change(&mut self.size, segment.size.unwrap_or(0));
+        change(&mut self.live, live);
+        change(&mut self.dead, dead);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Segments {
+    rows: BTreeMap<u32, Segment>,
+    /// The files that nothing refers to.
+    unused: BTreeSet<u32>,
+    totals: Totals,
+    /// No file and no record has a higher number. Numbers are not reused, so that a stale record finds no other body.
+    last_number: u32,
+    /// Loading has left out a reference that the files still have.
+    has_skipped_references: bool,
+}
+
+impl Segments {
+    fn change(&mut self, number: u32, change: impl FnOnce(&mut Segment)) {
+        self.last_number = self.last_number.max(number);
+        let segment = self.rows.entry(number).or_default();
+        let before = *segment;
+        change(segment);
+        self.totals.count(&before, |sum, part| *sum -= part);
+        self.totals.count(segment, |sum, part| *sum += part);
+        match (segment.is_in_use(), segment.size) {
+            (true, _) if before.is_in_use() => {}
+            (true, _) => _ = self.unused.remove(&number),
+            (false, Some(_)) => _ = self.unused.insert(number),
+            (false, None) => {
+                self.rows.remove(&number);
+                self.unused.remove(&number);
+            }
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn retain(&mut self, at: SpilledBody) {
+        self.change(at.segment, |segment| {
+            segment.references += 1;
+            segment.referenced_bytes += at.size();
+        });
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn release(&mut self, at: SpilledBody) {
+        self.change(at.segment, |segment| {
+            segment.references -= 1;
+            segment.referenced_bytes -= at.size();
+        });
+    }
+
+    pub(crate) fn release_all(&mut self) {
+        for number in self.rows.keys().copied().collect::<Vec<_>>() {
+            self.change(number, |segment| (segment.references, segment.referenced_bytes) = (0, 0));
+        }
+    }
+
+    /// A file has this size, or is gone.
+    pub(crate) fn set_size(&mut self, number: u32, size: Option<u64>) {
+        self.change(number, |segment| segment.size = size);
+    }
+
+    pub(super) fn next_number(&self) -> Option<u32> {
+        self.last_number.checked_add(1)
+    }
+
+    pub(super) fn set_new(&mut self, number: u32, is_new: bool) {
+        self.change(number, |segment| segment.is_new = is_new);
+    }
+
+    pub(super) fn note_compacted(&mut self, number: u32) {
+        self.rows.entry(number).and_modify(|segment| segment.was_compacted = true);
+    }
+
+    /// Whether a record's body was given up with its segment.
+    pub(crate) fn is_emptied(&self, at: SpilledBody) -> bool {
+        self.rows
+            .get(&at.segment)
+            .and_then(|segment| segment.size)
+            .is_some_and(|size| size <= SEGMENT_HEADER_LEN)
+    }
+
+    /// Loading drops a record with this reference. No later record will release it.
+    pub(crate) fn skip(&mut self, at: SpilledBody) {
+        self.last_number = self.last_number.max(at.segment);
+        self.has_skipped_references = true;
+    }
+
+    pub(crate) fn take_skipped(&mut self) -> bool {
+        std::mem::take(&mut self.has_skipped_references)
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn contains(&self, number: u32) -> bool {
+        self.rows.contains_key(&number)
+    }
+
+    pub(crate) fn unused(&self) -> impl Iterator<Item = u32> {
+        self.unused.iter().copied()
+    }
+
+    /// The unused segments that still take space, and whose bodies nobody needs even if their release is forgotten.
+    pub(crate) fn finished(&self) -> impl Iterator<Item = u32> {
+        self.unused().filter(|number| {
+            let segment = &self.rows[number];
+            !segment.was_compacted && segment.size > Some(SEGMENT_HEADER_LEN)
+        })
+    }
+
+    /// The segments that are referred to and do not exist.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = u32> {
+        self.rows.iter().filter(|(_, segment)| segment.size.is_none()).map(|(number, _)| *number)
+    }
+
+    /// The segments of which less than half is referred to.
+    pub(super) fn sparse(&self) -> BTreeSet<u32> {
+        let is_sparse = |segment: &Segment| matches!(segment.live_and_dead(), (live, dead) if dead > live);
+        self.rows.iter().filter(|(_, segment)| is_sparse(segment)).map(|(number, _)| *number).collect()
+    }
+
+    /// Recounts the references; `all` are all that there are.
+    pub(crate) fn audit(&self, all: impl Iterator<Item = SpilledBody>) -> Result<(), String> {
+        let mut again = Segments::default();
+        for (number, segment) in &self.rows {
+            again.change(*number, |row| *row = Segment { references: 0, referenced_bytes: 0, ..*segment });
+        }
+        all.for_each(|at| again.retain(at));
+        if (&again.rows, &again.unused, again.totals) != (&self.rows, &self.unused, self.totals) {
+            return Err(format!(
+                "segments: {:?} are referred to, {:?} are counted",
+                again.totals, self.totals
+            ));
+        }
+        Ok(())
+    }
+}

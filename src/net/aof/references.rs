@@ -1,0 +1,71 @@
+//! What segments need of the append-only file: a format that can refer to them, and the certainty that it no longer does.
+
+use super::{Aof, OpenFile};
+use crate::aof::{Seq, SyncPolicy};
+use crate::net::server::Server;
+
+/// Whether records may refer to segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::net) enum References {
+    Allowed,
+    /// As soon as a rewrite has begun a log in the format for them.
+    Soon,
+    Impossible,
+}
+
+impl Aof {
+    /// Whether it is on, stays on, and can be written.
+    pub(in crate::net) fn is_working(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| !file.once && file.failure.is_none())
+    }
+}
+
+impl OpenFile {
+    /// Whether the files will release every reference that the engine has released. If not, the next base will.
+    pub(in crate::net) fn has_all_releases(&self) -> bool {
+        !self.awaits_base && !self.keeps_segments
+    }
+
+    pub(in crate::net) fn is_out_of_space(&self) -> bool {
+        let kind = self
+            .failure
+            .as_ref()
+            .and_then(|failure| failure.code)
+            .map(|code| std::io::Error::from_raw_os_error(code).kind());
+        matches!(kind, Some(std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded))
+    }
+
+    /// The position behind all records so far.
+    pub(in crate::net) fn position(&self) -> Seq {
+        self.journal.seq()
+    }
+
+    /// Whether the log is durable up to this position. If not, the loop is woken when it has got further.
+    pub(in crate::net) fn await_durable(&mut self, position: Seq) -> bool {
+        self.disk.await_progress();
+        let is_durable = self.failure.is_none() && self.disk.durable() >= position;
+        if !is_durable && self.policy == SyncPolicy::No && self.sync_asked < position {
+            self.sync_asked = position;
+            self.sync_wanted = self.sync_wanted.max(position);
+        }
+        is_durable
+    }
+}
+
+impl Server {
+    /// A segment is ready. Starts a rewrite if the log has the format of earlier releases.
+    pub(in crate::net) fn ask_for_references(&mut self) -> References {
+        match &mut self.aof.file {
+            Some(file) if file.allows_references => References::Allowed,
+            Some(file) if file.rewrites.running().is_some_and(|running| running.allows_references) => {
+                References::Soon
+            }
+            Some(file) if !file.once => {
+                let has_failed = file.rewrites.is_pausing_after_failure(self.now);
+                file.rewrites.ask();
+                if has_failed { References::Impossible } else { References::Soon }
+            }
+            _ => References::Impossible,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Performing the effects of a step.
+
+use super::bus::Carrier;
+use super::nodes_file::NodesFile;
+use super::process::os_text;
+use super::server::Server;
+use super::sight;
+use crate::bus::{Message, NodesConf};
+use crate::engine::{Effect, Engine, Outgoing, Refusal, Reply};
+use crate::types::UnixMillis;
+
+impl Server {
+    /// Performs the effects at hand, in order.
+    pub(super) fn perform(&mut self, acting: u32) {
+        if self.effects.needs_reads() {
+            self.spill.begin_reads(&mut self.effects);
+        }
+        let hold = self.aof.append(&self.effects);
+        self.clients.hold = hold;
+        let (mut header, mut unsaved) = (None, None::<String>);
+        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
+        for effect in self.effects.iter() {
+            match (effect, &unsaved) {
+                // Nobody is told OK about a change that a restart would forget.
+                (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
+                    self.clients.reply_failure(*client, why, acting);
+                }
+                // Nor is another node told that tombstones are stored.
+                (Effect::Send { message: Outgoing::Other(message), .. }, Some(_))
+                    if matches!(**message, Message::Kept { question: 0, whole: true, .. }) => {}
+                (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
+                    self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
+                    self.lookups.take_answer(*question, piece, self.now);
+                }
+                (Effect::Reply { client, reply: reply @ Reply::Refused(Refusal::OutOfMemory) }, _)
+                    if self.effects.explanation(reply).is_none() =>
+                {
+                    self.clients.reply_failure(*client, &self.out_of_memory_text(), acting);
+                }
+                (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
+                    self.clients.reply_hello(*client, (me, nodes), &self.bus.members, &self.config, acting);
+                }
+                (Effect::Reply { client, reply: Reply::Words(rows) }, _)
+                    if let Some(right) = self.listing =>
+                {
+                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
+                    let reply = sight::narrowed_rows(rows, user, right);
+                    self.clients.reply(*client, &reply, &self.effects, acting, self.config.client_port());
+                }
+                (Effect::Reply { client, reply }, _) if sight::may_tell_of_others(reply) => {
+                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
+                    let narrowed = sight::narrowed(reply, user, &self.engine);
+                    let reply = narrowed.as_ref().unwrap_or(reply);
+                    self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());
+                }
+                (Effect::Reply { client, reply }, _) => {
+                    self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());
+                }
+                (Effect::Send { to, message }, _)
+                    if self.spill.messages.take(*to, message, &self.effects, hold, self.now) => {}
+                (Effect::Send { to, message }, _) => {
+                    let (promises, message) = (message.is_promise(), self.effects.message(message));
+                    let header = header.get_or_insert_with(|| self.engine.header());
+                    if promises && !hold.is_none() {
+                        self.aof.hold_back(hold, *to, &message);
+                    } else {
+                        self.bus.send(*to, header, &message, by);
+                    }
+                }
+                (Effect::OpenLink { link, address }, _) => self.bus.open_link(*link, *address, by),
+                (Effect::CloseLink { link }, _) => self.bus.close_link(*link, by),
+                (Effect::PeerFeatures { link, features }, _) => self.bus.set_features(*link, *features),
+                (Effect::SaveNodes(conf), _) => {
+                    let saved = self.nodes_file.store(conf, &self.engine, self.now, acting);
+                    if !conf.nodes.is_empty() {
+                        self.bus.members.update(conf);
+                    }
+                    unsaved = saved.err().or(unsaved);
+                }
+            }
+        }
+    }
+}
+
+impl NodesFile {
+    /// Stores a node table, or the changed policies if it has no nodes. An error is the reply for those who would be told OK.
+    fn store(
+        &mut self,
+        conf: &NodesConf,
+        engine: &Engine,
+        now: UnixMillis,
+        acting: u32,
+    ) -> Result<(), String> {
+        let saved = if conf.nodes.is_empty() {
+            self.store_changes(&conf.policies, engine, now)
+        } else {
+            self.save(conf, now)
+        };
+        self.await_sync(acting);
+        saved.map_err(|error| {
+            tracing::error!(%error, "cannot save the node table");
+            format!("ERR error saving the cluster node config: {}", os_text(&error))
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! Deleting the segments that nothing refers to, once the records that say so are durable.
+
+use crate::aof::Seq;
+use crate::disk::Order;
+use crate::engine::spill;
+use crate::net::server::Server;
+use crate::types::{Millis, UnixMillis};
+
+/// The pause after segments could not be freed, as during a backup.
+const RETRY_PAUSE: Millis = Millis(1000);
+
+#[derive(Debug, Default)]
+pub(super) struct Reclaim {
+    /// Segments that were unused when the log had this length.
+    unused: Option<(Vec<u32>, Seq)>,
+    /// How many the thread is freeing.
+    ordered: usize,
+    retry_at: Option<UnixMillis>,
+}
+
+impl Reclaim {
+    /// Positions count anew in another file.
+    pub(super) fn forget_positions(&mut self) {
+        self.unused = None;
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.retry_at
+    }
+}
+
+impl Server {
+    pub(super) fn reclaim_segments(&mut self) {
+        let reclaim = &mut self.spill.reclaim;
+        reclaim.retry_at.take_if(|at| *at <= self.now);
+        if reclaim.ordered > 0 || reclaim.retry_at.is_some() || spill::unused(&self.engine).next().is_none() {
+            return;
+        }
+        let Some(file) = self.aof.file.as_mut().filter(|file| file.has_all_releases()) else { return };
+        let is_idle = |number: &u32| !self.spill.reads.needs(*number);
+        let order = if file.is_out_of_space() {
+            // The log needs room before it can record that these jobs are over.
+            Order::Empty(spill::finished(&self.engine).filter(is_idle).collect())
+        } else {
+            let (numbers, position) = reclaim
+                .unused
+                .get_or_insert_with(|| (spill::unused(&self.engine).collect(), file.position()));
+            if !file.await_durable(*position) {
+                return;
+            }
+            let order = Order::Delete(numbers.iter().copied().filter(is_idle).collect());
+            reclaim.unused = None;
+            order
+        };
+        if let (Order::Delete(numbers) | Order::Empty(numbers), Some(disk)) = (&order, &self.spill.disk)
+            && !numbers.is_empty()
+        {
+            reclaim.ordered = numbers.len();
+            disk.order(order);
+        }
+    }
+
+    pub(super) fn segments_freed(&mut self, sizes: &[(u32, Option<u64>)]) {
+        sizes.iter().for_each(|(number, size)| spill::set_segment_size(&mut self.engine, *number, *size));
+        if sizes.len() < std::mem::take(&mut self.spill.reclaim.ordered) {
+            self.spill.reclaim.retry_at = Some(self.now + RETRY_PAUSE);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! A retained job, as the outcome of a queue with `keep-body yes` holds it.
+
+use super::extras::{ATTRIBUTES, KEPT, SPILLED};
+use super::{Ctime, Extras, Filter, SpilledBody};
+
+/// What is kept of a job, as it lies in its outcome: creation, and four texts with their lengths. Versions before 0.3 wrote and
+/// read only the first three.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeptJob<'a> {
+    pub(crate) created: Ctime,
+    pub(crate) queue: &'a [u8],
+    pub(crate) attributes: &'a [u8],
+    /// Empty if the outcome has a reference to a spilled body.
+    pub(crate) body: &'a [u8],
+    /// The extras that decide its turn in a queue: its group, its place there, and its priority.
+    pub(crate) ordering: &'a [u8],
+}
+
+impl<'a> KeptJob<'a> {
+    pub(crate) fn write(&self) -> Vec<u8> {
+        let mut bytes = self.created.0.to_le_bytes().to_vec();
+        for text in [self.queue, self.attributes, self.body, self.ordering] {
+            bytes.extend_from_slice(&(text.len() as u32).to_le_bytes());
+            bytes.extend_from_slice(text);
+        }
+        bytes
+    }
+
+    pub(crate) fn read(bytes: &'a [u8]) -> Option<KeptJob<'a>> {
+        let (created, mut rest) = bytes.split_first_chunk()?;
+        let mut text = || {
+            let (len, mut behind) = rest.split_first_chunk()?;
+            let text = behind.split_off(..u32::from_le_bytes(*len) as usize)?;
+            rest = behind;
+            Some(text)
+        };
+        let created = Ctime(u64::from_le_bytes(*created));
+        Some(KeptJob {
+            created,
+            queue: text()?,
+            attributes: text()?,
+            body: text()?,
+            ordering: text().unwrap_or_default(),
+        })
+    }
+
+    pub(crate) fn passes(&self, filter: Option<&Filter>) -> bool {
+        let Some(filter) = filter else { return true };
+        let mut extras = Extras::NONE;
+        extras.set(ATTRIBUTES, self.attributes);
+        filter.admits(&extras)
+    }
+}
+
+/// An outcome with this body in its retained job, and no reference.
+pub(crate) fn inline_retained_body(outcome: &Extras<'_>, body: &[u8]) -> Extras<'static> {
+    let outcome = outcome.without(SPILLED);
+    match outcome.get(KEPT).and_then(KeptJob::read) {
+        Some(kept) => outcome.with(KEPT, &KeptJob { body, ..kept }.write()),
+        None => outcome.to_static(),
+    }
+}
+
+/// An outcome with a reference in place of the body of its retained job.
+pub(crate) fn spill_retained_body(outcome: &Extras<'_>, at: SpilledBody) -> Extras<'static> {
+    inline_retained_body(outcome, b"").with(SPILLED, &at.to_bytes())
+}

@@ -1,0 +1,165 @@
+//! Bodies that are in segment files instead of memory: where they are, and reads of them.
+
+use std::sync::{Arc, OnceLock};
+
+use super::extras::SPILLED;
+use super::{Extras, JobId};
+
+/// Where a body is on this node's disk. It has no meaning on another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct SpilledBody {
+    /// The number of the segment.
+    pub segment: u32,
+    /// Where the body's checksums begin in it.
+    pub offset: u32,
+    /// The length of the body.
+    pub len: u32,
+}
+
+impl SpilledBody {
+    /// The bytes of checksums before each body.
+    pub(crate) const CHECKSUMS: usize = 8;
+    /// How much of a body can be read and verified without the rest.
+    pub(crate) const HEAD: usize = 256;
+
+    /// What it takes in its segment.
+    pub(crate) fn size(self) -> u64 {
+        SpilledBody::CHECKSUMS as u64 + u64::from(self.len)
+    }
+
+    pub(crate) fn to_bytes(self) -> [u8; 12] {
+        let mut bytes = [0; 12];
+        for (field, number) in bytes.as_chunks_mut().0.iter_mut().zip([self.segment, self.offset, self.len]) {
+            *field = number.to_le_bytes();
+        }
+        bytes
+    }
+
+    /// The reference in the extras of a record or an outcome.
+    #[inline]
+    pub fn of(extras: &Extras<'_>) -> Option<SpilledBody> {
+        let (&[segment, offset, len], []) = extras.get(SPILLED)?.as_chunks() else { return None };
+        let [segment, offset, len] = [segment, offset, len].map(u32::from_le_bytes);
+        Some(SpilledBody { segment, offset, len })
+    }
+}
+
+/// Why a spilled body could not be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadFailure {
+    /// Its bytes are wrong or missing. This copy is lost.
+    Corrupt,
+    /// The system refused the read. A later one may succeed.
+    Unreadable,
+}
+
+/// One read of a spilled body. Replies and messages hold it in place of the bytes, and the driver completes it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct PendingBody(Arc<Read>);
+
+#[derive(Debug)]
+struct Read {
+    job: JobId,
+    at: SpilledBody,
+    len: usize,
+    result: OnceLock<Result<Vec<u8>, ReadFailure>>,
+}
+
+impl PendingBody {
+    pub(crate) fn whole(job: JobId, at: SpilledBody) -> PendingBody {
+        PendingBody(Arc::new(Read { job, at, len: at.len as usize, result: OnceLock::new() }))
+    }
+
+    /// A read of at most [`SpilledBody::HEAD`] bytes.
+    pub(crate) fn head(job: JobId, at: SpilledBody) -> PendingBody {
+        let len = SpilledBody::HEAD.min(at.len as usize);
+        PendingBody(Arc::new(Read { job, at, len, result: OnceLock::new() }))
+    }
+
+    /// The job or outcome whose body it is.
+    pub fn job(&self) -> JobId {
+        self.0.job
+    }
+
+    /// Where the body is.
+    pub fn at(&self) -> SpilledBody {
+        self.0.at
+    }
+
+    /// How many bytes are wanted.
+    pub fn wanted(&self) -> usize {
+        self.0.len
+    }
+
+    /// Completes the read. Only the first result counts.
+    pub fn complete(&self, result: Result<Vec<u8>, ReadFailure>) {
+        assert!(result.as_ref().map_or(true, |bytes| bytes.len() == self.wanted()));
+        let _ = self.0.result.set(result);
+    }
+
+    /// Whether the read has succeeded or failed.
+    pub fn is_complete(&self) -> bool {
+        self.0.result.get().is_some()
+    }
+
+    /// The bytes, if the read has succeeded.
+    pub fn bytes(&self) -> Option<&[u8]> {
+        self.0.result.get()?.as_deref().ok()
+    }
+
+    /// Why the read has failed, if it has.
+    pub fn failure(&self) -> Option<ReadFailure> {
+        self.0.result.get()?.as_ref().err().copied()
+    }
+
+    /// Whether nobody else waits for it any more.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}
+
+/// Whether bodies can move to disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum SpillState {
+    #[default]
+    Off,
+    Ok,
+    /// The segments have reached `spill-max-bytes`.
+    Full,
+    /// The rest of the disk is reserved for the append-only file.
+    DiskFull,
+    /// The last segment could not be written.
+    Error,
+}
+
+impl SpillState {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            SpillState::Off => "off",
+            SpillState::Ok => "ok",
+            SpillState::Full => "full",
+            SpillState::DiskFull => "disk-full",
+            SpillState::Error => "error",
+        }
+    }
+}
+
+/// What INFO, the metrics and the dashboard show of spilled bodies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SpillFacts {
+    pub(crate) state: SpillState,
+    pub(crate) bodies: u64,
+    pub(crate) live_bytes: u64,
+    pub(crate) disk_bytes: u64,
+    pub(crate) max_bytes: u64,
+    pub(crate) segments: u64,
+    pub(crate) written_bytes: u64,
+    pub(crate) reads: u64,
+    pub(crate) cached_reads: u64,
+    pub(crate) pending_reads: u64,
+    pub(crate) read_errors: u64,
+    pub(crate) corrupt_bodies: u64,
+}

@@ -1,0 +1,170 @@
+//! Spilled bodies: what `src/net/spill` does with the engine, with every body moved to a segment as soon as possible.
+//!
+//! A read has its result at once, and delays its reply or link like a slow one.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use disque::aof::{FileLayer as _, Names, NewSegment, SegmentReader, Seq, list_segments};
+use disque::engine::spill::{self, Fetch, SpillLimits};
+use disque::engine::{Effects, Engine, HandedJob, Input, LinkId};
+use disque::types::{PendingBody, ReadFailure, SpilledBody, UnixMillis};
+
+use super::log::NAME;
+use super::node::Node;
+use super::plan::MS;
+use super::sim_disk::SimDisk;
+use super::world::{Event, Part, World};
+
+/// What a process has to do with its segments.
+#[derive(Debug, Default)]
+pub struct Segments {
+    to_write: VecDeque<Arc<NewSegment>>,
+    fetches: Vec<Fetch>,
+    /// Segments that were unused when the log had this length.
+    unused: Option<(Vec<u32>, Seq)>,
+    /// Loading has skipped references, and no rewrite has finished since.
+    pub are_kept: bool,
+    wake_at: u64,
+    /// What the step at hand has found unreadable, and whom that cuts off.
+    pub failed: Vec<PendingBody>,
+    pub broken_links: Vec<LinkId>,
+    pub unsent: Vec<HandedJob>,
+    /// When its reads would be over.
+    pub ready_at: u64,
+}
+
+/// Tells an engine that is about to load of the segments on its disk.
+pub fn register(disk: &SimDisk, engine: &mut Engine) -> Result<(), String> {
+    let listed = list_segments(&mut disk.clone(), &Names::new(NAME)).map_err(|error| error.to_string())?;
+    listed.into_iter().for_each(|(number, size)| spill::set_segment_size(engine, number, Some(size)));
+    Ok(())
+}
+
+/// A body as an observer sees it, whom no fault hinders.
+pub fn peek(disk: &SimDisk, at: SpilledBody) -> Vec<u8> {
+    let file = disk.get(&Names::new(NAME).segment(at.segment)).expect("a segment that is referred to exists");
+    file[at.offset as usize + 8..][..at.len as usize].to_vec()
+}
+
+impl World {
+    /// Completes the reads of a step.
+    pub fn read_bodies(&mut self, node: usize, effects: &mut Effects) {
+        self.nodes[node].segments.ready_at = 0;
+        if !effects.needs_reads() {
+            return;
+        }
+        let mut fetches = effects.take_fetches();
+        let state = &mut self.nodes[node];
+        let all = effects.pending_bodies().iter().chain(fetches.iter().flat_map(|fetch| &fetch.bodies));
+        for body in all.filter(|body| !body.is_complete()) {
+            body.complete(match self.now < state.disk.unreadable_until && self.disk_chance.permille(700) {
+                true => Err(ReadFailure::Unreadable),
+                false => SegmentReader::default().read(
+                    &mut state.disk.files,
+                    &Names::new(NAME),
+                    body.at(),
+                    body.wanted(),
+                ),
+            });
+            state.segments.failed.extend(body.failure().map(|_| body.clone()));
+            self.bodies_read += 1;
+        }
+        state.segments.fetches.append(&mut fetches);
+        state.segments.ready_at =
+            self.now + self.disk_chance.spread(self.plan.disk_latency.0, self.plan.disk_latency.1);
+    }
+
+    /// After the effects of a step: deals with failed reads, and plans the next work on segments.
+    pub fn after_reads(&mut self, node: usize) {
+        let segments = &mut self.nodes[node].segments;
+        let (links, failed) =
+            (std::mem::take(&mut segments.broken_links), std::mem::take(&mut segments.failed));
+        let mut unsent = std::mem::take(&mut segments.unsent);
+        for link in links {
+            if let Some(conn) = self.nodes[node].links.remove(&link) {
+                self.close(conn, 0);
+                self.step(node, Input::LinkDown { link });
+            }
+        }
+        for body in failed {
+            if body.failure() == Some(ReadFailure::Corrupt) {
+                self.violate("corrupt body", format!("node {node} has lost the body of {}", body.job()));
+            }
+            self.spill_step(node, |engine, now, out| _ = spill::read_failed(engine, now, &body, out));
+            if let Some(at) = unsent.iter().position(|job| job.id == body.job()) {
+                let job = unsent.remove(at);
+                self.spill_step(node, |engine, now, out| spill::postpone(engine, now, &job, out));
+            }
+        }
+        if !unsent.is_empty() {
+            self.step(node, Input::NotReached { jobs: &unsent });
+        }
+        self.plan_segment_work(node);
+    }
+
+    pub fn plan_segment_work(&mut self, node: usize) {
+        let now = self.now;
+        let Node { engine: Some(engine), log: Some(log), segments, clock, life, .. } = &mut self.nodes[node]
+        else {
+            return;
+        };
+        if !self.plan.spills {
+            return;
+        }
+        spill::set_limits(engine, log.failure.is_none().then(SpillLimits::everything));
+        let has_work = !segments.to_write.is_empty() || !segments.fetches.is_empty();
+        let may_delete = !segments.are_kept && spill::unused(engine).next().is_some();
+        let times = [
+            has_work.then_some(now),
+            spill::next_work(engine).map(|at| if at <= clock.tick(now) { now } else { clock.when(now, at) }),
+            may_delete.then_some(now + 200 * MS),
+        ];
+        let Some(at) = times.into_iter().flatten().min() else { return };
+        if segments.wake_at <= now || at + 3 * MS < segments.wake_at {
+            segments.wake_at = at + self.disk_chance.spread(50, 3 * MS);
+            let (at, life) = (segments.wake_at, *life);
+            self.at(at, Event::Disk { node, life, part: Part::Segments });
+        }
+    }
+
+    pub fn work_on_segments(&mut self, node: usize) {
+        for fetch in std::mem::take(&mut self.nodes[node].segments.fetches) {
+            self.spill_step(node, |engine, now, out| spill::resume(engine, now, fetch, out));
+        }
+        let Node { engine: Some(engine), log: Some(log), segments, clock, disk, .. } = &mut self.nodes[node]
+        else {
+            return;
+        };
+        let (names, now) = (Names::new(NAME), clock.tick(self.now));
+        if let Some(segment) = segments.to_write.pop_front() {
+            spill::written(engine, now, segment.number(), segment.write(&mut disk.files, &names).ok());
+        }
+        if !segments.are_kept && spill::unused(engine).next().is_some() {
+            let (numbers, position) =
+                segments.unused.get_or_insert_with(|| (spill::unused(engine).collect(), log.position()));
+            if log.await_durable(*position) {
+                for number in
+                    numbers.drain(..).filter(|number| disk.files.remove(&names.segment(*number)).is_ok())
+                {
+                    spill::set_segment_size(engine, number, None);
+                }
+                segments.unused = None;
+            }
+        }
+        let mut built = None;
+        self.spill_step(node, |engine, now, out| built = spill::work(engine, now, out).to_write);
+        if self.nodes[node].runs() {
+            self.nodes[node].segments.to_write.extend(built);
+            self.plan_segment_work(node);
+        }
+    }
+
+    fn spill_step(&mut self, node: usize, run: impl FnOnce(&mut Engine, UnixMillis, &mut Effects)) {
+        let state = &mut self.nodes[node];
+        let Some(engine) = &mut state.engine else { return };
+        state.effects.clear();
+        run(engine, state.clock.tick(self.now), &mut state.effects);
+        self.after_step(node);
+    }
+}
