@@ -78,7 +78,7 @@ impl Engine {
             in_flight: self.store.queues.in_flight(id),
             moved: queue.moved(),
             oldest: self.store.oldest_in(queue),
-            pause: queue.policy.pause,
+            pause: self.store.policy(id).pause,
             ended: queue.ended(),
             holdups: queue.holdups(),
             comings: queue.comings(),

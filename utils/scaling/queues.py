@@ -56,6 +56,8 @@ def wildcard(run: Run) -> None:
         _fill(run)
     with run.measure(run.n, "QCONF"):
         run.client.call("QCONF", "SET", "news.*", "retry", 60)
+        # The change reaches the queues after the reply.
+        time.sleep(1)
     with run.measure(run.n, "QPURGE"):
         run.client.call("QPURGE", "news.*")
         run.wait_for_jobs(0)

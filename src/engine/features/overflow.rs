@@ -26,6 +26,7 @@ pub(crate) fn make_room(store: &mut Store, replicator: &mut Replicator, name: Qu
 
 #[cold]
 fn end_excess(store: &mut Store, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
+    store.update_policy_now(name);
     for _ in 0..MOST_AT_ONCE {
         let queue = store.queues.queue(name);
         let Some((index, overflow)) = queue.and_then(|queue| queue.excess(&store.jobs)) else { return };

@@ -122,6 +122,9 @@ impl Engine {
             Event::Purged(name) => {
                 self.features.purges.queues_were_purged(&mut self.store, &mut self.replicator, &name, out)
             }
+            Event::QueuePurged(queue) => {
+                self.features.purges.queue_was_purged(&mut self.store, &mut self.replicator, queue, out)
+            }
             Event::PurgedJobSkipped(job) => {
                 purge::end_skipped(&mut self.store, &mut self.replicator, job, out)
             }

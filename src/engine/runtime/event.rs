@@ -40,6 +40,8 @@ pub(crate) enum Event {
     JobIsOpen(JobId),
     /// The queues that this name stands for were purged.
     Purged(Box<[u8]>),
+    /// A queue has learned of a purge that was left to the sweep of policies.
+    QueuePurged(QueueId),
     /// A purged job was taken out of its queue, and must end.
     PurgedJobSkipped(JobId),
     /// Another node has changed this schedule.

@@ -143,12 +143,17 @@ impl Store {
 
     /// When the store has background work next.
     pub(crate) fn next_store_work(&self) -> Option<UnixMillis> {
-        let counting =
-            (self.tenants.are_counting() || self.outcomes.are_being_purged()).then_some(self.rt.now);
-        [self.losses.next_deadline(), self.outcomes.next_deadline(), counting, self.storing_policies.due()]
-            .into_iter()
-            .flatten()
-            .min()
+        let has_pass =
+            self.tenants.are_counting() || self.outcomes.are_being_purged() || self.queues.sweep.is_some();
+        [
+            self.losses.next_deadline(),
+            self.outcomes.next_deadline(),
+            has_pass.then_some(self.rt.now),
+            self.storing_policies.due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
@@ -156,6 +161,7 @@ impl Store {
         self.expire_outcomes();
         self.go_on_purging_outcomes();
         self.go_on_counting();
+        self.go_on_sweeping();
         self.save_changed_nodes(out);
     }
 }

@@ -17,6 +17,7 @@ use hashbrown::HashTable;
 
 use super::job_table::JobTable;
 use super::policy::map::{PolicyMap, QueuePolicy};
+use super::policy::sweep::Sweep;
 use super::queue::Queue;
 use crate::engine::runtime::handles::QueueId;
 use crate::types::{Millis, UnixMillis};
@@ -84,6 +85,8 @@ pub(crate) struct QueueTable {
     pub(crate) slots_visited: std::cell::Cell<usize>,
     /// What queues are told to do, those too that do not exist.
     pub(crate) policies: PolicyMap,
+    /// While there is one, some queues have an outdated policy.
+    pub(super) sweep: Option<Sweep>,
 }
 
 /// Bytes that a name is accounted for beside its text: with the text of a name of 20 bytes, an entry and two places in
@@ -109,6 +112,7 @@ impl QueueTable {
             #[cfg(test)]
             slots_visited: Default::default(),
             policies: PolicyMap::default(),
+            sweep: None,
         }
     }
 
@@ -271,15 +275,19 @@ impl QueueTable {
 
     /// What the queue of this name is told to do, or would be if it existed.
     pub(crate) fn policy(&self, id: QueueId) -> QueuePolicy {
-        self.queue(id).map_or_else(|| self.policies.told(self.name(id)), |queue| queue.policy.clone())
+        match self.queue(id) {
+            Some(queue) if self.sweep.is_none() => queue.policy.clone(),
+            _ => self.policies.told(self.name(id)),
+        }
     }
 
-    /// The policies have changed: the queue learns what it is told now.
-    pub(super) fn follow_policy(&mut self, id: QueueId, jobs: &JobTable) {
+    /// The policies have changed: the queue learns what it is told now. Returns its policy of before.
+    pub(super) fn follow_policy(&mut self, id: QueueId, jobs: &JobTable) -> Option<QueuePolicy> {
         let policy = self.policies.told(entry(&self.entries, id).name.bytes());
-        if let Some(queue) = self.queue_mut(id) {
-            queue.set_policy(policy, jobs);
-        }
+        let queue = self.queue_mut(id)?;
+        let before = queue.policy.clone();
+        queue.set_policy(policy, jobs);
+        Some(before)
     }
 
     /// To be called when a queue may have become unused: sees to it that its removal is considered in time.
@@ -363,7 +371,7 @@ impl QueueTable {
         self.free.clear();
         self.index.clear();
         self.idle.clear();
-        (self.prefixes, self.scan_order) = Default::default();
+        (self.prefixes, self.scan_order, self.sweep) = Default::default();
         self.queues = 0;
         self.bytes = 0;
     }

@@ -3,11 +3,14 @@
 use crate::bus::NodesConf;
 use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::input::{ClientId, Input};
+use crate::engine::api::policy::PolicyField;
 use crate::engine::api::reply::{GlobalAbout, Reply};
-use crate::engine::api::request::{AddJob, GetByPattern, Global, Replication, Request, Wait, With};
+use crate::engine::api::request::{
+    AddJob, GetByPattern, GetJob, Global, QConf, Replication, Request, Wait, With,
+};
 use crate::engine::api::settings::EngineSettings;
 use crate::engine::{Engine, Seed};
-use crate::types::{BodyArg, Extras, Millis, NodeId, Span32, UnixMillis};
+use crate::types::{Args, BodyArg, Extras, Millis, NodeId, Span, Span32, UnixMillis};
 
 const QUEUES: usize = 10_000;
 
@@ -65,6 +68,44 @@ impl Node {
 
     fn visits(&self) -> usize {
         self.engine.store.queues.slots_visited.take()
+    }
+
+    fn set(&mut self, queue: &str, values: &[(PolicyField, &str)]) -> usize {
+        let parsed =
+            |(field, word): &(PolicyField, &str)| (*field, field.parse(word.as_bytes()).expect("a value"));
+        self.ask(Request::QConf(QConf::Set {
+            queue: queue.as_bytes(),
+            values: values.iter().map(parsed).collect(),
+        }))
+    }
+
+    /// How many jobs a worker gets.
+    fn take_all(&mut self, queue: &str) -> usize {
+        let spans = [Span::Buffer { start: 0, len: queue.len() as u32 }];
+        let queues = Args::new(&spans, queue.as_bytes(), &mut []).list_from(0);
+        self.ask(Request::GetJob(GetJob {
+            queues,
+            count: 100,
+            wait: Wait::No,
+            with: With::default(),
+            lease: None,
+        }));
+        match self.out.iter().last() {
+            Some(Effect::Reply { reply: Reply::Jobs { rows, .. }, .. }) => rows.len(),
+            _ => 0,
+        }
+    }
+
+    /// Does the work that is due now. Returns the most slots that one step looked at.
+    fn settle(&mut self) -> usize {
+        let mut most = 0;
+        self.visits();
+        while self.engine.next_deadline().is_some_and(|at| at <= self.now) {
+            self.advance();
+            most = most.max(self.visits());
+        }
+        assert_eq!(self.engine.audit(), Ok(()));
+        most
     }
 
     fn queue_len(&self, name: &str) -> u64 {
@@ -131,4 +172,40 @@ fn a_global_scan_looks_at_each_queue_once() {
     names.dedup();
     assert_eq!((seen, names.len()), (QUEUES, QUEUES));
     assert_eq!(node.engine.store.queues.in_scan_order(0).count(), node.engine.queue_count());
+}
+
+#[test]
+fn a_wildcard_policy_holds_at_once_and_reaches_the_queues_in_pieces() {
+    let mut node = Node::with_queues();
+    let pause =
+        |node: &Node, name: &str| node.engine.queue_facts(name.as_bytes()).expect("a queue").pause.output;
+    assert!(node.set("news.*", &[(PolicyField::Pause, "out")]) <= 4096);
+    assert_eq!((pause(&node, "news.9998"), node.take_all("news.9999")), (true, 0));
+    node.advance();
+    node.set("news.1*", &[(PolicyField::Pause, "none")]);
+    assert!(node.settle() <= 4096);
+    assert_eq!(["news.0", "news.1", "news.1999", "news.9997"].map(|name| node.take_all(name)), [0, 1, 1, 0]);
+}
+
+#[test]
+fn a_limit_that_a_wildcard_has_lifted_drops_no_job() {
+    let mut node = Node::with_queues();
+    node.set("news.*", &[(PolicyField::MaxLength, "1"), (PolicyField::Overflow, "drop-oldest")]);
+    node.settle();
+    node.set("news.*", &[(PolicyField::MaxLength, "5")]);
+    ["news.9999"; 3].into_iter().for_each(|queue| node.add(queue));
+    assert_eq!(node.queue_len("news.9999"), 4);
+}
+
+#[test]
+fn a_wildcard_purge_holds_at_once_and_spares_later_jobs() {
+    let mut node = Node::with_queues();
+    let request = Request::QPurge { queue: b"news.*", filter: None };
+    node.visits();
+    node.engine.step(node.now, Input::Request { client: ClientId(2), request }, &mut node.out);
+    assert!(node.visits() <= 4096 && node.engine.is_blocked(ClientId(2)));
+    ["news.9999", "news.9997"].into_iter().for_each(|queue| node.add(queue));
+    assert_eq!(["news.9999", "news.9998"].map(|name| node.take_all(name)), [1, 0]);
+    assert!(node.settle() <= 4096 && !node.engine.is_blocked(ClientId(2)));
+    assert_eq!((node.engine.job_count(), node.take_all("news.9997")), (2, 1));
 }

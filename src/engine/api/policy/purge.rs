@@ -59,6 +59,11 @@ impl Policy {
         was_purged(created, self.purged_until) || later.any(|purge| passes(&purge.filter))
     }
 
+    /// Whether the other policy has the same purges.
+    pub(crate) fn has_purges_of(&self, other: &Policy) -> bool {
+        self.purged_until == other.purged_until && self.purges == other.purges
+    }
+
     /// The time of the last purge; 0 if there was none.
     pub(crate) fn last_purge(&self) -> UnixMillis {
         self.purges.last().map_or(self.purged_until, |purge| purge.until.max(self.purged_until))

@@ -73,14 +73,34 @@ impl Purges {
         self.needed = self.begun + 1;
         store.rt.work_by(store.rt.now);
         store.purge_outcomes(name);
-        let mut has_backlog = false;
-        for queue in store.queues.matching(name) {
+        // The sweep of policies reports each of many queues later.
+        let mut has_backlog = store.needs_sweep(name);
+        for queue in if has_backlog { Vec::new() } else { store.queues.matching(name) } {
             has_backlog |= self.purge_queue(store, replicator, queue, out);
         }
         match self.requester.take() {
             Some(client) if has_backlog => self.clients.push_back((self.needed, client)),
             Some(client) => store.rt.blocked.answer(client, Reply::Ok, out),
             None => {}
+        }
+    }
+
+    /// The same for one of the many queues that a wildcard stands for.
+    pub(crate) fn queue_was_purged(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        queue: QueueId,
+        out: &mut Effects,
+    ) {
+        if store.queues.slot(queue.0 as usize).is_none() {
+            return;
+        }
+        store.queues.open(queue, store.rt.now).end_purge(u64::MAX);
+        store.signal(queue);
+        // If the pass of the purge is over, none of its jobs is left.
+        if self.scan.is_running() || self.needed > self.begun {
+            self.purge_queue(store, replicator, queue, out);
         }
     }
 

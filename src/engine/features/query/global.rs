@@ -202,6 +202,7 @@ fn page_of_figures(store: &Store, after: u64, count: usize) -> (Vec<QueueFigures
 }
 
 pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
+    let pause = store.policy(id).pause;
     QueueFigures {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
@@ -210,8 +211,8 @@ pub(crate) fn figures_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigu
         jobs_out: queue.jobs_out,
         in_flight: u64::from(store.queues.in_flight(id)),
         oldest: store.oldest_in(queue).map_or(Millis(0), |created| store.rt.now.since(created)),
-        paused_in: u64::from(queue.policy.pause.input),
-        paused_out: u64::from(queue.policy.pause.output),
+        paused_in: u64::from(pause.input),
+        paused_out: u64::from(pause.output),
         ended: queue.ended(),
         holdups: queue.holdups(),
         ..QueueFigures::default()

@@ -56,7 +56,7 @@ pub(crate) fn queue_stat(store: &Store, name: &[u8]) -> Reply {
         import_rate,
         jobs_in: queue.jobs_in,
         jobs_out: queue.jobs_out,
-        pause: queue.policy.pause,
+        pause: store.policy(id).pause,
         oldest: store.oldest_in(queue).map_or(Millis(0), |created| store.rt.now.since(created)),
         in_flight: u64::from(store.queues.in_flight(id)),
         ended: queue.ended(),

@@ -98,6 +98,7 @@ impl Subscriptions {
         out: &mut Effects,
     ) {
         let id = store.queues.intern(&name);
+        store.update_policy_now(id);
         let queue = store.queues.open(id, store.rt.now);
         queue.last_access = store.rt.now;
         let idle = queue.policy.idle_delete.millis();

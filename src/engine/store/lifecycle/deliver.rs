@@ -69,12 +69,17 @@ impl Store {
     /// Takes the next job out of its queue.
     #[inline]
     fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
-        if self.disk_fails { self.claim_recordable(name, taker) } else { self.claim_any(name, taker) }
+        if self.disk_fails || self.queues.sweep.is_some() {
+            self.claim_with_checks(name, taker)
+        } else {
+            self.claim_any(name, taker)
+        }
     }
 
     #[cold]
     #[inline(never)]
-    fn claim_recordable(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+    fn claim_with_checks(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+        self.update_policy_now(name);
         for _ in 0..MOST_SUSPENDED_AT_ONCE {
             let job = self.claim_any(name, taker)?;
             if !self.suspend_if_unrecordable(job) {

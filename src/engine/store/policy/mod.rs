@@ -5,6 +5,7 @@
 
 pub(super) mod deletions;
 pub(crate) mod map;
+pub(crate) mod sweep;
 pub(crate) mod users;
 
 use super::Store;
@@ -138,10 +139,16 @@ impl Store {
             let id = self.queues.intern(name);
             self.queues.open(id, self.rt.now);
         }
-        for id in self.queues.matching(name) {
-            self.follow_policy(id);
+        match name.strip_suffix(b"*") {
+            Some(prefix) if self.needs_sweep(name) => self.begin_sweep(prefix),
+            _ => self.queues.matching(name).into_iter().for_each(|id| self.follow_policy(id)),
         }
         self.emit(Event::Lifecycle(Lifecycle::PolicyChanged));
+    }
+
+    /// Whether a name may stand for more queues than one step can update.
+    pub(crate) fn needs_sweep(&self, name: &[u8]) -> bool {
+        name.ends_with(b"*") && self.queues.slots() > sweep::SLOTS_WITHOUT_SWEEP
     }
 
     /// These values were set, here or elsewhere: reports the purges among them.
@@ -153,7 +160,7 @@ impl Store {
     }
 
     fn follow_policy(&mut self, id: QueueId) {
-        self.queues.follow_policy(id, &self.jobs);
+        self.take_policy(id);
         self.queues.watch_idle(id, self.rt.now);
         self.signal(id);
     }

@@ -1,0 +1,69 @@
+//! Applying a wildcard policy to many queues, a bounded number per step.
+//!
+//! The change holds at once all the same. Until the sweep has passed, policies are read from the map, and a queue is updated
+//! before it delivers or drops a job.
+
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+
+/// With more slots than this in the queue table, a wildcard needs a sweep.
+pub(super) const SLOTS_WITHOUT_SWEEP: usize = 2048;
+const SLOTS_AT_ONCE: usize = 512;
+
+/// A sweep over the queue table. It wraps around, so that further changes extend it instead of starting it again.
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    /// What all changed wildcards begin with.
+    prefix: Vec<u8>,
+    next: usize,
+    /// How many slots the table had at the last change. Later queues were created with their policy.
+    slots: usize,
+    left: usize,
+}
+
+impl Store {
+    pub(super) fn begin_sweep(&mut self, prefix: &[u8]) {
+        let slots = self.queues.slots();
+        let sweep = self.queues.sweep.get_or_insert(Sweep { prefix: prefix.into(), next: 0, slots, left: 0 });
+        sweep.prefix.truncate(sweep.prefix.iter().zip(prefix).take_while(|(a, b)| a == b).count());
+        (sweep.slots, sweep.left) = (slots, slots);
+        self.rt.work_by(self.rt.now);
+    }
+
+    pub(crate) fn go_on_sweeping(&mut self) {
+        for _ in 0..SLOTS_AT_ONCE {
+            let Some(sweep) = &mut self.queues.sweep else { return };
+            if sweep.left == 0 {
+                self.queues.sweep = None;
+                return;
+            }
+            let slot = sweep.next;
+            (sweep.next, sweep.left) = ((slot + 1) % sweep.slots, sweep.left - 1);
+            if let Some((id, _)) = self.queues.slot(slot).filter(|(id, _)| self.may_be_outdated(*id)) {
+                self.follow_policy(id);
+            }
+        }
+    }
+
+    fn may_be_outdated(&self, id: QueueId) -> bool {
+        self.queues.sweep.as_ref().is_some_and(|sweep| self.queues.name(id).starts_with(&sweep.prefix))
+    }
+
+    /// Updates a queue ahead of the sweep.
+    pub(crate) fn update_policy_now(&mut self, id: QueueId) {
+        if self.may_be_outdated(id) {
+            self.take_policy(id);
+        }
+    }
+
+    /// Gives a queue its policy from the map, which may have a purge that was left to the sweep.
+    pub(super) fn take_policy(&mut self, id: QueueId) {
+        let before = self.queues.follow_policy(id, &self.jobs).filter(|_| self.queues.sweep.is_some());
+        if before.is_some_and(|before| !before.has_purges_of(&self.policy(id))) && self.queues.has_jobs(id) {
+            // The event's handler knows the pass.
+            self.queues.open(id, self.rt.now).begin_purge(u64::MAX, true, &self.jobs);
+            self.emit(Event::QueuePurged(id));
+        }
+    }
+}
