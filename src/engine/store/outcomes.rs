@@ -6,6 +6,7 @@
 
 mod eviction;
 mod purge;
+mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -25,6 +26,7 @@ use crate::types::extras::{
     SPILLED, TOKEN, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
+use rows::Rows;
 
 /// How long an outcome stays that no KEEP asked for.
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
@@ -32,7 +34,7 @@ pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
 /// The place of an outcome in a scan: a part of its job's ID that is random, and the ID.
 type Key = (u64, JobId);
 
-/// What every outcome counts against the memory limit beside its list: an entry in each tree.
+/// What every outcome counts against the memory limit beside its list: its row, and its entry in a tree of ends.
 pub(super) const OUTCOME_BYTES: usize = 2 * (size_of::<(Key, Outcome)>() + size_of::<(UnixMillis, Key)>());
 
 /// How one job ended.
@@ -72,7 +74,7 @@ impl Outcome {
 /// All outcomes that this node keeps.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
-    rows: BTreeMap<Key, Outcome>,
+    rows: Rows,
     /// When outcomes without a result, and those with one, are forgotten.
     ends: BTreeSet<(UnixMillis, Key)>,
     result_ends: BTreeSet<(UnixMillis, Key)>,
@@ -99,14 +101,12 @@ fn queue_entry_bytes(queue: &[u8]) -> usize {
 }
 
 fn key_of(id: &JobId) -> Key {
-    let [_, _, _, _, random @ ..] = *id.bytes();
-    let random = random.first_chunk().expect("20 bytes are left");
-    (u64::from_be_bytes(*random), *id)
+    (rows::place_of(id), *id)
 }
 
 impl Outcomes {
     pub(crate) fn get(&self, id: &JobId) -> Option<&Outcome> {
-        if self.rows.is_empty() { None } else { self.rows.get(&key_of(id)) }
+        self.rows.get(id)
     }
 
     /// There is no row with this ID yet.
@@ -127,12 +127,12 @@ impl Outcomes {
         self.kept.insert(&outcome.extras, id);
         self.bytes += self.index_bytes() - before;
         self.count(&outcome, |sum, bytes| *sum += bytes);
-        self.rows.insert(key, outcome);
+        self.rows.insert(id, outcome);
     }
 
     fn remove(&mut self, id: &JobId) -> Option<Outcome> {
         let key = key_of(id);
-        let outcome = self.rows.remove(&key)?;
+        let outcome = self.rows.remove(id)?;
         let before = self.index_bytes();
         self.ends_of(&outcome).remove(&(outcome.until, key));
         self.keys.remove(&outcome.extras, *id);
@@ -224,9 +224,7 @@ impl Outcomes {
 
     /// Outcomes from a place on, in an order that does not change.
     pub(crate) fn from(&self, place: u64) -> impl Iterator<Item = (u64, JobId, &Outcome)> {
-        self.rows
-            .range((place, JobId::from_bytes([0; 24]))..)
-            .map(|((place, id), outcome)| (*place, *id, outcome))
+        self.rows.from(place)
     }
 
     /// Recounts the rows.

@@ -68,6 +68,11 @@ impl<T: Hashed> ShardedTable<T> {
         near.filter(move |entry| entry.hash() == hash)
     }
 
+    /// The entries of the shard that a hash belongs to, and in how many of the lowest bits their hashes agree with it.
+    pub(crate) fn shard_with(&self, hash: u32) -> Option<(u8, impl Iterator<Item = &T>)> {
+        self.shards.get(self.shard_of(hash)).map(|shard| (shard.depth, shard.entries.iter()))
+    }
+
     /// Adds an entry, also if there is an equal one.
     pub(crate) fn insert(&mut self, entry: T) {
         if self.shards.is_empty() {

@@ -1,0 +1,103 @@
+//! The outcomes by ID: a hash table that can also be scanned in a stable order.
+//!
+//! The random part of an ID is both its place in a scan and its hash. Each shard so holds one range of places.
+
+use std::iter;
+
+use super::Outcome;
+use crate::engine::store::sharded::{Hashed, ShardedTable};
+use crate::types::JobId;
+
+#[derive(Debug)]
+struct Row(JobId, Outcome);
+
+impl Hashed for Row {
+    fn hash(&self) -> u32 {
+        hash_of(place_of(&self.0))
+    }
+}
+
+/// The place of an outcome in a scan.
+pub(super) fn place_of(id: &JobId) -> u64 {
+    let [_, _, _, _, random @ ..] = id.bytes();
+    u64::from_be_bytes(*random.first_chunk().expect("20 bytes are left"))
+}
+
+/// Shards are chosen by the lowest bits of a hash, which are the highest of the place.
+fn hash_of(place: u64) -> u32 {
+    place.reverse_bits() as u32
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rows(ShardedTable<Row>);
+
+impl Rows {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    pub(super) fn get(&self, id: &JobId) -> Option<&Outcome> {
+        if self.len() == 0 {
+            return None;
+        }
+        self.0.find(hash_of(place_of(id)), |row| row.0 == *id).map(|row| &row.1)
+    }
+
+    /// There is no row with this ID yet.
+    pub(super) fn insert(&mut self, id: JobId, outcome: Outcome) {
+        self.0.insert(Row(id, outcome));
+    }
+
+    pub(super) fn remove(&mut self, id: &JobId) -> Option<Outcome> {
+        self.0.remove(hash_of(place_of(id)), |row| row.0 == *id).map(|row| row.1)
+    }
+
+    /// In no order.
+    pub(super) fn values(&self) -> impl Iterator<Item = &Outcome> {
+        self.0.iter().map(|row| &row.1)
+    }
+
+    /// From a place on, by place and ID.
+    pub(super) fn from(&self, place: u64) -> impl Iterator<Item = (u64, JobId, &Outcome)> {
+        let mut next = Some(place);
+        let shards = iter::from_fn(move || {
+            let from = next?;
+            let (depth, rows) = self.0.shard_with(hash_of(from))?;
+            next = (from | u64::MAX >> depth).checked_add(1);
+            let mut rows: Vec<_> =
+                rows.map(|row| (place_of(&row.0), row)).filter(|(place, _)| *place >= from).collect();
+            rows.sort_unstable_by_key(|(place, row)| (*place, &row.0));
+            Some(rows)
+        });
+        shards.flatten().map(|(place, row)| (place, row.0, &row.1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::types::{Extras, UnixMillis};
+
+    proptest! {
+        #[test]
+        fn a_scan_is_in_order_from_any_place(ids in prop::collection::vec(any::<[u8; 24]>(), 0..300), from: u64) {
+            let (mut rows, mut model) = (Rows::default(), BTreeSet::new());
+            for (number, id) in ids.into_iter().map(JobId::from_bytes).enumerate() {
+                rows.insert(id, Outcome { until: UnixMillis(0), extras: Extras::NONE });
+                model.insert((place_of(&id), id));
+                if number % 3 == 2 && let Some((_, id)) = model.pop_first() {
+                    prop_assert!(rows.remove(&id).is_some() && rows.get(&id).is_none());
+                }
+            }
+            for from in [0, from, model.last().map_or(u64::MAX, |(place, _)| *place)] {
+                let expected = model.iter().copied().filter(|(place, _)| *place >= from);
+                prop_assert!(rows.from(from).map(|(place, id, _)| (place, id)).eq(expected));
+            }
+        }
+    }
+}
