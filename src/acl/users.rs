@@ -183,17 +183,31 @@ impl Users {
 
     /// The rules of all users, as nodes store them and tell them each other. The default user has none until it is changed.
     pub fn rules(&self) -> UserRules {
-        let untold = User::default_user();
-        let told = self.iter().filter(|user| ***user != untold);
-        told.map(|user| (user.name().into(), user.stored_rules().into_bytes().into())).collect()
+        rules_of(self.iter())
+    }
+
+    /// The same without the users that are shared with a copy, and so have not changed since it was made.
+    pub(crate) fn rules_unlike(&self, copy: &Users) -> UserRules {
+        let is_shared =
+            |user: &Arc<User>| copy.users.get(user.name()).is_some_and(|other| Arc::ptr_eq(user, other));
+        rules_of(self.iter().filter(|user| !is_shared(user)))
     }
 
     /// Takes the users that these rules describe instead of those that there are.
     pub fn adopt(&mut self, rules: &UserRules) {
         self.users = Users::default().users;
-        let users =
-            rules.iter().map(|(name, rules)| (name.to_vec(), Arc::new(User::of_stored_rules(name, rules))));
-        self.users.extend(users);
+        self.adopt_changes(&UserRules::default(), rules);
+    }
+
+    /// The same if the present users are those of `before`. Only rules that differ are parsed.
+    pub(crate) fn adopt_changes(&mut self, before: &UserRules, rules: &UserRules) {
+        for name in before.keys().filter(|name| !rules.contains_key(*name)) {
+            self.users.remove(&**name);
+        }
+        self.users.entry(DEFAULT.to_vec()).or_insert_with(|| Arc::new(User::default_user()));
+        for (name, rules) in rules.iter().filter(|(name, rules)| before.get(*name) != Some(rules)) {
+            self.users.insert(name.to_vec(), Arc::new(User::of_stored_rules(name, rules)));
+        }
     }
 
     /// Remembers that something was denied.
@@ -223,6 +237,12 @@ impl Users {
     pub fn forget_denials(&mut self) {
         self.log.clear();
     }
+}
+
+fn rules_of<'a>(users: impl Iterator<Item = &'a Arc<User>>) -> UserRules {
+    let untold = User::default_user();
+    let told = users.filter(|user| ***user != untold);
+    told.map(|user| (user.name().into(), user.stored_rules().into_bytes().into())).collect()
 }
 
 /// An ACL file in UTF-8, with plain spaces and LF.

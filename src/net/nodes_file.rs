@@ -22,6 +22,9 @@ const RETRY: Millis = Millis(1000);
 /// So many bytes of changes may follow a table, however small it is.
 const MIN_CHANGES: u64 = 256 << 10;
 
+/// How many ordinary requests or messages a change of a policy or user counts as in the budget of a turn.
+pub(super) const CHANGE_COST: usize = 8;
+
 /// The node table's file. Exactly one process has it at a time.
 #[derive(Debug)]
 pub(crate) struct NodesFile {
@@ -35,6 +38,8 @@ pub(crate) struct NodesFile {
     len: u64,
     /// While changes are not synced, the slots of the clients whose replies depend on them.
     unsynced: Option<Vec<u32>>,
+    /// How often something was stored, which tells that a request was expensive.
+    pub(super) stores: usize,
 }
 
 /// Why the node table could not be taken.
@@ -89,8 +94,15 @@ impl NodesFile {
         }
         let mut text = Vec::new();
         locked.read_to_end(&mut text).map_err(io)?;
-        let file =
-            NodesFile { path: path.to_owned(), locked, retry_at: None, table_len: 0, len: 0, unsynced: None };
+        let file = NodesFile {
+            path: path.to_owned(),
+            locked,
+            retry_at: None,
+            table_len: 0,
+            len: 0,
+            unsynced: None,
+            stores: 0,
+        };
         if text.is_empty() {
             return Ok((file, None));
         }

@@ -91,6 +91,7 @@ impl NodesFile {
         now: UnixMillis,
         acting: u32,
     ) -> Result<(), String> {
+        self.stores += 1;
         let saved = if conf.nodes.is_empty() {
             self.store_changes(&conf.policies, engine, now)
         } else {

@@ -2,6 +2,7 @@
 
 use super::client::{Closing, ReadEnd};
 use super::guard::STRANGER_HOLDS;
+use super::nodes_file::CHANGE_COST;
 use super::server::{READ_BUFFER, Server};
 use crate::command::{CommandSpec, resolve};
 use crate::resp::{Next, RequestReader};
@@ -215,10 +216,12 @@ impl Server {
                     return Ran::Held { at };
                 }
                 Ok(Next::Request { end }) => {
+                    let stores = self.nodes_file.stores;
                     self.execute(slot, reader.args(rest));
                     reader.finish();
                     at += end;
-                    budget.requests -= 1;
+                    let cost = if stores == self.nodes_file.stores { 1 } else { CHANGE_COST };
+                    budget.requests = budget.requests.saturating_sub(cost);
                 }
                 Ok(Next::NeedMore { keep }) => return Ran::NeedMore { at, keep },
                 Err(error) => {

@@ -60,6 +60,8 @@ pub(crate) struct Server {
     pub(super) users: Users,
     /// Which of the engine's versions of the users these are.
     pub(super) users_version: u64,
+    /// The rules that `users` were parsed from.
+    pub(super) adopted_users: crate::engine::UserRules,
     /// Set while the engine answers a list for a user with limited rights; see [`sight::listing`].
     pub(super) listing: Option<Right>,
     pub(super) lookups: Lookups,
@@ -106,7 +108,7 @@ pub(crate) enum Ending {
 }
 
 pub(super) const READ_BUFFER: usize = 64 * 1024;
-const EVENTS: usize = 1024;
+const EVENTS: usize = 256;
 /// How often idle clients and soft limits are looked at, if there is anything to look at.
 const HOUSEKEEPING: Millis = Millis(1000);
 /// How often the engine is told what the connections hold.
@@ -165,6 +167,7 @@ impl Server {
             guard: Guard::new(&parts.config),
             users: Users::default(),
             users_version: 0,
+            adopted_users: Default::default(),
             listing: None,
             lookups: Lookups::default(),
             audit: None,

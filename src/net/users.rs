@@ -35,7 +35,7 @@ impl Server {
 
     /// ACL SETUSER and DELUSER: these are the users from now on.
     pub(super) fn change_users(&mut self, users: &Users) -> Result<(), String> {
-        self.submit_users(difference(&self.users.rules(), &users.rules()))
+        self.submit_users(difference(&self.users.rules_unlike(users), &users.rules_unlike(&self.users)))
     }
 
     /// ACL LOAD: the users of the file, and no others.
@@ -67,7 +67,8 @@ impl Server {
     fn adopt_users(&mut self) {
         let earlier_default = Arc::clone(self.users.default_user());
         self.users_version = self.engine.users_version();
-        self.users.adopt(&self.engine.users());
+        let before = std::mem::replace(&mut self.adopted_users, self.engine.users());
+        self.users.adopt_changes(&before, &self.adopted_users);
         self.rights_changed(&earlier_default);
     }
 

@@ -76,6 +76,7 @@ fn line(out: &mut Vec<u8>, sigil: u8, text: &[u8]) {
 }
 
 /// Sigil, a sign if `negative`, digits and line end.
+#[inline(always)]
 fn number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
     let digit = |unit: u64| b'0' + (magnitude / unit % 10) as u8;
     // Nearly all numbers are short, and a slice of fixed length is appended without a loop and a call.
@@ -89,6 +90,7 @@ fn number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
 }
 
 /// The same for any number, made from the right and appended in one go.
+#[inline(never)]
 fn long_number_line(out: &mut Vec<u8>, sigil: u8, negative: bool, magnitude: u64) {
     const LEN: usize = 1 + 1 + 20 + 2;
     let mut text = [0; LEN];

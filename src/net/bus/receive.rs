@@ -12,6 +12,7 @@ use crate::config::Hostname;
 use crate::engine::{Input, Via, step_notices};
 use crate::net::client::ReadEnd;
 use crate::net::log_limit::Said;
+use crate::net::nodes_file::CHANGE_COST;
 use crate::net::server::Server;
 use crate::types::{JobId, Millis, UnixMillis, tls_advice};
 
@@ -125,7 +126,7 @@ impl Server {
         }
     }
 
-    /// Hands the messages of one frame to the engine; how many there were.
+    /// Hands the messages of one frame to the engine. Returns what they count against the share.
     fn take_frame(&mut self, slot: u32, via: Via, frame: &mut [u8]) -> usize {
         self.bus.traffic.count_frame_in();
         if self.bus.is_sealing() {
@@ -180,6 +181,9 @@ impl Server {
                         && !self.take_pong(slot, &header, frame)
                     {
                         break;
+                    }
+                    if let Message::Policies { rows } = &message {
+                        count += rows.len() * CHANGE_COST;
                     }
                     if Server::requests_report(&message) {
                         self.send_report(Input::Message { via, header: &header, message });
