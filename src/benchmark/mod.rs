@@ -25,6 +25,7 @@ mod compare;
 mod control;
 mod endpoint;
 mod fault;
+mod job_options;
 mod latency;
 mod link;
 mod load;

@@ -156,6 +156,10 @@ pub(super) struct Options {
     #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) replicate: Option<u16>,
 
+    /// Further arguments of ADDJOB. A word that ends in # gets the job's number, and one that ends in #N that number modulo N
+    #[arg(long, global = true, value_name = "WORDS", value_parser = job_options)]
+    pub(super) job_options: Option<String>,
+
     /// Keep the stream of NATS in files
     #[arg(long, global = true)]
     pub(super) file_store: bool,
@@ -250,6 +254,8 @@ impl Options {
             Some("--apart needs further nodes: --nodes HOST:PORT,...".to_string())
         } else if self.apart && !can_part {
             Some("--apart is for cycle, queues and latency".to_string())
+        } else if self.job_options.is_some() && self.peer != Peer::Disque {
+            Some("--job-options is for --peer disque".to_string())
         } else if self.file_store && self.peer != Peer::Nats {
             Some("--file-store is for --peer nats".to_string())
         } else if batched && !self.peer.takes_batches() {
@@ -278,6 +284,10 @@ impl Options {
             None
         }
     }
+}
+
+fn job_options(text: &str) -> Result<String, String> {
+    super::job_options::JobOptions::parse(text).map(|_| text.to_string())
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
@@ -354,6 +364,7 @@ mod tests {
             "b add --waiting 1",
             "b cycle --apart",
             "b cycle --file-store",
+            "b cycle --job-options ASYNC --peer nats",
             "b add --apart --nodes a:1",
             "b add --replicate 2 --peer redis-lists",
         ] {

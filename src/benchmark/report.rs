@@ -251,6 +251,9 @@ impl<'a> Reporter<'a> {
         if options.apart {
             words.push_str(" apart");
         }
+        if let Some(job_options) = &options.job_options {
+            words.push_str(&format!(" with {job_options}"));
+        }
         for (name, number, usual) in [
             ("connections", u64::from(options.connections), 50),
             ("nodes", options.nodes.len() as u64 + 1, 1),

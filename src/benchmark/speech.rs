@@ -6,6 +6,7 @@ mod resp;
 
 use super::bodies::Bodies;
 use super::fault::Fault;
+use super::job_options::JobOptions;
 use super::peer::{Peer, Step, Tongue};
 use super::scan::Scanned;
 use super::wire::Greeting;
@@ -27,6 +28,7 @@ pub(super) struct Speech {
     pub(super) stamped: bool,
     /// How many copies of each job are asked for, if that is not left to the server.
     pub(super) replicate: Option<u16>,
+    pub(super) job_options: JobOptions,
     /// Whether NATS keeps the stream in files.
     pub(super) file_store: bool,
     /// How many jobs are asked for, and acknowledged, in one request.
@@ -62,6 +64,7 @@ impl Speech {
             bodies,
             stamped: false,
             replicate: None,
+            job_options: JobOptions::default(),
             file_store: false,
             get_batch: 1,
             ack_batch: 1,

@@ -9,6 +9,7 @@ use super::bodies::Bodies;
 use super::control::Control;
 use super::endpoint::Endpoint;
 use super::fault::Fault;
+use super::job_options::JobOptions;
 use super::options::{Options, Workload};
 use super::peer::Peer;
 use super::process::Process;
@@ -51,6 +52,8 @@ impl Target {
         let bodies = Bodies::new(options.body.clone());
         let mut speech = Speech::new(options.peer, &options.queue, options.queues(), bodies);
         speech.replicate = options.replicate;
+        speech.job_options = JobOptions::parse(options.job_options.as_deref().unwrap_or_default())
+            .expect("the options were validated");
         speech.file_store = options.file_store;
         (speech.get_batch, speech.ack_batch) = (options.get_batch, options.ack_batch);
         speech.stamped = matches!(workload, Workload::Latency { .. });

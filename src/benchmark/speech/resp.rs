@@ -18,10 +18,14 @@ pub(super) fn add(speech: &Speech, out: &mut Vec<u8>, queue: u32, body: &[u8]) {
     match (speech.peer, speech.replicate) {
         (Peer::RedisLists, _) => request(out, [b"LPUSH", name, body]),
         (Peer::RedisStreams, _) => request(out, [b"XADD", name, b"*", b"b", body]),
-        (_, None) => request(out, [b"ADDJOB", name, body, b"0"]),
-        (_, Some(copies)) => {
-            let copies = copies.to_string();
-            request(out, [b"ADDJOB", name, body, b"0", b"REPLICATE", copies.as_bytes()]);
+        (_, copies) => {
+            length(out, b'*', 4 + 2 * usize::from(copies.is_some()) + speech.job_options.len());
+            [b"ADDJOB", name, body, b"0"].into_iter().for_each(|text| word(out, text));
+            if let Some(copies) = copies {
+                word(out, b"REPLICATE");
+                word(out, copies.to_string().as_bytes());
+            }
+            speech.job_options.next_job(|text| word(out, text));
         }
     }
 }

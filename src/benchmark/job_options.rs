@@ -1,0 +1,61 @@
+//! Further arguments of ADDJOB, in which each job can have a number of its own.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A word, and with a modulus the number that follows it.
+type Word = (String, Option<u64>);
+
+/// The words of `--job-options`.
+#[derive(Debug, Default)]
+pub(super) struct JobOptions {
+    words: Vec<Word>,
+    jobs: AtomicU64,
+}
+
+impl JobOptions {
+    pub(super) fn parse(text: &str) -> Result<JobOptions, String> {
+        let word = |word: &str| match word.split_once('#') {
+            None => Ok((word.to_string(), None)),
+            Some((head, "")) => Ok((head.to_string(), Some(u64::MAX))),
+            Some((head, modulus)) => match modulus.parse() {
+                Ok(modulus @ 1..) => Ok((head.to_string(), Some(modulus))),
+                _ => Err(format!("in '{word}', only a number above 0 may follow #")),
+            },
+        };
+        Ok(JobOptions {
+            words: text.split_whitespace().map(word).collect::<Result<_, _>>()?,
+            ..JobOptions::default()
+        })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.words.len()
+    }
+
+    /// Shows the words for the next job.
+    pub(super) fn next_job(&self, mut show: impl FnMut(&[u8])) {
+        if self.words.is_empty() {
+            return;
+        }
+        let job = self.jobs.fetch_add(1, Ordering::Relaxed);
+        for (head, modulus) in &self.words {
+            match modulus {
+                Some(modulus) => show(format!("{head}{}", job % modulus).as_bytes()),
+                None => show(head.as_bytes()),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_job_gets_its_number() {
+        let (options, mut words) = (JobOptions::parse(" PRIORITY #2  DEDUP k#").unwrap(), Vec::new());
+        (0..3).for_each(|_| options.next_job(|word| words.push(String::from_utf8_lossy(word).into_owned())));
+        assert_eq!(words.join(" "), "PRIORITY 0 DEDUP k0 PRIORITY 1 DEDUP k1 PRIORITY 0 DEDUP k2");
+        assert!(["a#0", "#x", "##"].iter().all(|text| JobOptions::parse(text).is_err()));
+    }
+}
