@@ -45,7 +45,9 @@ impl Configuration {
                     }
                 }
                 _ => {
-                    text.extend_from_slice(line);
+                    // A final CR would be read as part of the line ending next time.
+                    let len = line.iter().rposition(|byte| *byte != b'\r').map_or(0, |last| last + 1);
+                    text.extend_from_slice(&line[..len]);
                     text.push(b'\n');
                 }
             }

@@ -395,6 +395,12 @@ mod rewriting {
     }
 
     #[test]
+    fn a_second_rewrite_changes_no_line_ending() {
+        let once = rewritten("port 7811\nrequirepass \"a\rb\"\r\r\r\n", &[]);
+        assert_eq!(rewritten(&once, &[]), once);
+    }
+
+    #[test]
     fn what_was_not_changed_stays_as_it_was_written() {
         let old = "port 7811\ndir ./d\nLogFile  log2.txt\n# a comment\n\n\n\nbind 127.0.0.1\ntimeout 1\ntimeout 2\n";
         assert_eq!(rewritten(old, &[]), old);
