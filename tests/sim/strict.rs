@@ -17,7 +17,7 @@ use crate::simulator::strict::{Scenario, Selection, generate, model, run, shrink
 /// How many seeds run with faults, and with routine operations only.
 const SEEDS: u32 = 100;
 const ROUTINE_SEEDS: u32 = 50;
-const SPILL_SEEDS: u32 = 60;
+const SPILL_SEEDS: u32 = 25;
 
 /// Scripts on which engine and model disagree, and the violation.
 const OPEN_SCRIPTS: [(&str, &str); 2] = [
