@@ -186,28 +186,28 @@ impl Users {
         rules_of(self.iter())
     }
 
-    /// The same without the users that are shared with a copy, and so have not changed since it was made.
-    pub(crate) fn rules_unlike(&self, copy: &Users) -> UserRules {
-        let is_shared =
-            |user: &Arc<User>| copy.users.get(user.name()).is_some_and(|other| Arc::ptr_eq(user, other));
-        rules_of(self.iter().filter(|user| !is_shared(user)))
+    /// A copy of the default user and of those with these names, on which a change can be tried.
+    pub(crate) fn copy_of<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> Users {
+        let known =
+            names.chain([DEFAULT]).filter_map(|name| Some((name.to_vec(), Arc::clone(self.get(name)?))));
+        Users { users: known.collect(), log: VecDeque::new() }
     }
 
     /// Takes the users that these rules describe instead of those that there are.
     pub fn adopt(&mut self, rules: &UserRules) {
         self.users = Users::default().users;
-        self.adopt_changes(&UserRules::default(), rules);
+        rules.iter().for_each(|(name, rules)| self.adopt_user(name, Some(rules)));
     }
 
-    /// The same if the present users are those of `before`. Only rules that differ are parsed.
-    pub(crate) fn adopt_changes(&mut self, before: &UserRules, rules: &UserRules) {
-        for name in before.keys().filter(|name| !rules.contains_key(*name)) {
-            self.users.remove(&**name);
-        }
-        self.users.entry(DEFAULT.to_vec()).or_insert_with(|| Arc::new(User::default_user()));
-        for (name, rules) in rules.iter().filter(|(name, rules)| before.get(*name) != Some(rules)) {
-            self.users.insert(name.to_vec(), Arc::new(User::of_stored_rules(name, rules)));
-        }
+    /// Takes the stored rules of one user. Without rules it is removed, or reset if it is the default user.
+    pub(crate) fn adopt_user(&mut self, name: &[u8], rules: Option<&[u8]>) {
+        match rules
+            .map(|rules| User::of_stored_rules(name, rules))
+            .or_else(|| (name == DEFAULT).then(User::default_user))
+        {
+            Some(user) => self.users.insert(name.to_vec(), Arc::new(user)),
+            None => self.users.remove(name),
+        };
     }
 
     /// Remembers that something was denied.

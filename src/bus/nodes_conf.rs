@@ -16,6 +16,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::policy_changes::{CHANGES_FOLLOW, apply_changes, is_change, parse_change};
+use crate::types::policy::RowRef;
 use crate::types::{NodeId, PolicyRow, UnixMillis};
 
 /// The node table as it is printed and stored.
@@ -301,24 +302,36 @@ impl fmt::Display for NodeLine {
     }
 }
 
+impl NodesConf {
+    /// The lines about nodes.
+    pub(crate) fn node_lines(&self) -> String {
+        let nodes = self.nodes.iter().map(|node| format!("{node}\n"));
+        let bus_port = |node: &NodeLine| Some(format!("vars bus-port {}@{}\n", node.id, node.bus_port?));
+        let forgotten = self.forgotten.iter().map(|(id, until)| format!("vars forgotten {id}@{}\n", until.0));
+        nodes.chain(self.nodes.iter().filter_map(bus_port)).chain(forgotten).collect()
+    }
+
+    /// Appends the line of a policy or user.
+    pub(crate) fn write_row(text: &mut String, row: &RowRef<'_>) {
+        text.push_str("vars policy ");
+        row.write_word(text);
+        text.push('\n');
+    }
+
+    /// The lines behind those about nodes.
+    pub(crate) fn policy_lines(&self) -> String {
+        let mut text = String::new();
+        self.policies.iter().for_each(|row| NodesConf::write_row(&mut text, &row.borrowed()));
+        if self.keeps_pauses {
+            text.push_str("vars pauses here\n");
+        }
+        text
+    }
+}
+
 impl fmt::Display for NodesConf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for node in &self.nodes {
-            writeln!(f, "{node}")?;
-        }
-        for (id, bus_port) in self.nodes.iter().filter_map(|node| Some((node.id, node.bus_port?))) {
-            writeln!(f, "vars bus-port {id}@{bus_port}")?;
-        }
-        for (id, until) in &self.forgotten {
-            writeln!(f, "vars forgotten {id}@{}", until.0)?;
-        }
-        for row in &self.policies {
-            writeln!(f, "vars policy {}", row.word())?;
-        }
-        if self.keeps_pauses {
-            writeln!(f, "vars pauses here")?;
-        }
-        Ok(())
+        write!(f, "{}{}", self.node_lines(), self.policy_lines())
     }
 }
 

@@ -14,7 +14,13 @@ const END: &str = " change end";
 
 /// The lines for these changes. A row without stamp and value removes a local pause.
 pub(crate) fn change_lines(rows: &[PolicyRow]) -> String {
-    rows.iter().map(|row| [BEGIN, &row.word(), END, "\n"].concat()).collect()
+    let mut text = String::new();
+    for row in rows {
+        text.push_str(BEGIN);
+        row.borrowed().write_word(&mut text);
+        text.extend([END, "\n"]);
+    }
+    text
 }
 
 /// Whether a line is a change, or a piece of one.

@@ -33,6 +33,7 @@ mod runtime;
 #[doc(hidden)]
 pub mod spill;
 mod store;
+pub(crate) mod stored;
 mod view;
 
 use super::bus::NodesConf;
@@ -76,6 +77,7 @@ pub use api::settings::{EngineSettings, EvictionPolicy};
 pub(crate) use router::inbox::step_notices;
 #[doc(hidden)]
 pub use router::membership::prepare_to_stop;
+pub(crate) use runtime::effort::Effort;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
 pub use store::restore::Requeueing;
@@ -92,6 +94,12 @@ pub struct Engine {
     searches: Searches,
     features: FeatureSet,
     pub(crate) context: RequestContext,
+}
+
+/// The work that the steps have done so far beyond the usual.
+#[inline]
+pub(crate) fn effort(engine: &Engine) -> Effort {
+    engine.store.rt.effort
 }
 
 /// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
@@ -148,10 +156,12 @@ impl Engine {
     /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
     pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
         self.store.rt.now = self.store.rt.now.max(now);
+        let began = self.store.rt.effort;
         for _ in 0..TIMERS_PER_ADVANCE {
             let Some(job) = self.store.wheel.pop_due(&mut self.store.jobs, self.store.rt.now) else { break };
             timers::on_timer(&mut self.store, &mut self.replicator, job, out);
-            if self.store.rt.events.len() >= EVENTS_PER_ADVANCE {
+            if self.store.rt.events.len() >= EVENTS_PER_ADVANCE || self.store.rt.effort.is_spent_since(began)
+            {
                 break;
             }
         }

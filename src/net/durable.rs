@@ -6,13 +6,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-/// Writes `bytes` beside `path`, syncs, renames it over `path` and syncs the directory. Returns the new file,
+/// Has `write` fill a file beside `path`, syncs, renames it over `path` and syncs the directory. Returns the new file,
 /// locked if the old one's lock is to be carried over (nobody else can have locked it before it has its name).
 ///
 /// A symbolic link stays, and the file that it leads to is replaced. Mode, owner and group stay what they were, the latter
 /// two if this process may give files away. If anything fails, nothing is left beside the old file.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    replace_with(path, bytes, Owner::KeptIfPossible)
+pub(crate) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<File> {
+    replace_with(path, write, Owner::KeptIfPossible)
 }
 
 /// What becomes of owner and group of a file that is replaced.
@@ -22,21 +22,31 @@ enum Owner {
     KeptIfPossible,
 }
 
-fn replace_with(path: &Path, bytes: &[u8], owner: Owner) -> io::Result<File> {
+fn replace_with(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+    owner: Owner,
+) -> io::Result<File> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let beside = beside(&path);
-    let file = replace_by(&beside, &path, bytes, owner);
+    let file = replace_by(&beside, &path, write, owner);
     if file.is_err() {
         let _ = fs::remove_file(&beside);
     }
     file
 }
 
-fn replace_by(beside: &Path, path: &Path, bytes: &[u8], owner: Owner) -> io::Result<File> {
+fn replace_by(
+    beside: &Path,
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+    owner: Owner,
+) -> io::Result<File> {
     let old = fs::metadata(path).ok();
     // It may hold a password, and is readable for others only when it is like the old one.
     let mode = if old.is_some() { 0o600 } else { 0o666 };
-    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(beside)?;
+    let mut file =
+        File::options().read(true).write(true).create(true).truncate(true).mode(mode).open(beside)?;
     if let Some(old) = old {
         let new = file.metadata()?;
         if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
@@ -45,7 +55,7 @@ fn replace_by(beside: &Path, path: &Path, bytes: &[u8], owner: Owner) -> io::Res
         }
         file.set_permissions(old.permissions())?;
     }
-    file.write_all(bytes)?;
+    write(&mut file)?;
     file.sync_all()?;
     file.try_lock()?;
     fs::rename(beside, path)?;
@@ -57,7 +67,7 @@ fn replace_by(beside: &Path, path: &Path, bytes: &[u8], owner: Owner) -> io::Res
 /// mounted by itself into a container, lie in a directory that this process must not write, or have an owner that only
 /// root can give a file. A crash at that moment may leave a part of the new text.
 pub(crate) fn update(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    match replace_with(path, bytes, Owner::Kept) {
+    match replace_with(path, |file| file.write_all(bytes), Owner::Kept) {
         Err(error) if !is_full(&error) && path.exists() => write_in_place(path, bytes),
         replaced => replaced.map(drop),
     }
@@ -140,7 +150,7 @@ mod tests {
         let number = fs::metadata(&path).expect("it is there").ino();
         // A directory with the name of the file beside it refuses, as a directory without permission does.
         fs::create_dir(dir.join("conf.new")).expect("it can be made");
-        assert!(replace(&path, b"short").is_err());
+        assert!(replace(&path, |file| file.write_all(b"short")).is_err());
         update(&path, b"short").expect("it is written");
         assert_eq!(fs::read(&path).expect("it is there"), b"short");
         assert_eq!(fs::metadata(&path).expect("it is there").ino(), number);

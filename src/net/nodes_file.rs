@@ -1,11 +1,14 @@
 //! `nodes.conf` on disk: read at start, locked while the server runs, replaced durably when the table changes.
 //!
-//! Changed policies are appended instead, and synced once per turn, before any reply leaves. The file is replaced when they
+//! Changed policies are appended instead, and synced once per turn, before any reply leaves. The file is compacted when they
 //! outgrow the table.
+//!
+//! The text of many policies takes too long for one turn. So a large file is compacted in pieces, and its policies are copied
+//! when only the nodes have changed.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -15,15 +18,15 @@ use super::server::Server;
 use crate::bus::{CHANGES_FOLLOW, NodesConf, NodesConfError, change_lines, cluster_name_file};
 use crate::config::{Configuration, Setting};
 use crate::engine::Engine;
+use crate::engine::stored::{self, RowWalk};
 use crate::types::{Millis, PolicyRow, UnixMillis, text};
 
 /// How long after a failure the file is written again.
 const RETRY: Millis = Millis(1000);
 /// So many bytes of changes may follow a table, however small it is.
 const MIN_CHANGES: u64 = 256 << 10;
-
-/// How many ordinary requests or messages a change of a policy or user counts as in the budget of a turn.
-pub(super) const CHANGE_COST: usize = 8;
+/// The length from which a file is large.
+const LARGE: u64 = 2 * MIN_CHANGES;
 
 /// The node table's file. Exactly one process has it at a time.
 #[derive(Debug)]
@@ -33,13 +36,24 @@ pub(crate) struct NodesFile {
     locked: File,
     /// It lacks something, and is written again then.
     retry_at: Option<UnixMillis>,
-    /// The length of the table, and of the file with its changes.
+    /// Where the lines about nodes end, where the table ends, and where its changes end.
+    nodes_len: u64,
     table_len: u64,
     len: u64,
+    /// What [`stored::replacements`] said when the rows were written.
+    replacements: u64,
+    compaction: Option<Compaction>,
     /// While changes are not synced, the slots of the clients whose replies depend on them.
     unsynced: Option<Vec<u32>>,
-    /// How often something was stored, which tells that a request was expensive.
-    pub(super) stores: usize,
+}
+
+/// The rows of the next file, as far as they are collected.
+#[derive(Debug, Default)]
+struct Compaction {
+    walk: RowWalk,
+    rows: String,
+    /// Bytes of the changes since the walk began, which are the end of the file.
+    changes: u64,
 }
 
 /// Why the node table could not be taken.
@@ -98,10 +112,12 @@ impl NodesFile {
             path: path.to_owned(),
             locked,
             retry_at: None,
+            nodes_len: 0,
             table_len: 0,
             len: 0,
+            replacements: 0,
+            compaction: None,
             unsynced: None,
-            stores: 0,
         };
         if text.is_empty() {
             return Ok((file, None));
@@ -112,46 +128,125 @@ impl NodesFile {
         }
     }
 
-    /// Replaces the file, durably and together with its lock.
-    pub(crate) fn save(&mut self, conf: &NodesConf, now: UnixMillis) -> io::Result<()> {
+    /// Replaces the file with what the engine has.
+    fn save(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
+        let mut rows = String::new();
+        stored::rows(engine).for_each(|row| NodesConf::write_row(&mut rows, &row));
+        self.replacements = stored::replacements(engine);
+        self.replace_table(engine, rows, 0, now)
+    }
+
+    /// Replaces the file with the table that was read from it.
+    pub(crate) fn save_loaded(&mut self, conf: &NodesConf, now: UnixMillis) -> io::Result<()> {
+        self.protect_users(conf.policies.iter().any(PolicyRow::is_of_user))?;
+        self.replace(&conf.node_lines(), &format!("{}{CHANGES_FOLLOW}\n", conf.policy_lines()), 0, now)
+    }
+
+    /// Replaces the table, and keeps the last `changes` bytes behind it.
+    fn replace_table(
+        &mut self,
+        engine: &Engine,
+        mut rows: String,
+        changes: u64,
+        now: UnixMillis,
+    ) -> io::Result<()> {
+        (self.retry_at, self.compaction) = (Some(now + RETRY), None);
+        self.protect_users(engine.knows_users() || !engine.users_in_file().is_empty())?;
+        let table = stored::node_table(engine);
+        rows.extend([&table.policy_lines(), CHANGES_FOLLOW, "\n"]);
+        self.replace(&table.node_lines(), &rows, changes, now)
+    }
+
+    /// Replaces the file, durably and together with its lock, by these lines and its own last `kept` bytes.
+    fn replace(&mut self, nodes: &str, rows: &str, kept: u64, now: UnixMillis) -> io::Result<()> {
         self.retry_at = Some(now + RETRY);
-        self.protect_users(&conf.policies)?;
-        let text = format!("{conf}{CHANGES_FOLLOW}\n");
-        self.locked = durable::replace(&self.path, text.as_bytes())?;
-        (self.table_len, self.len) = (text.len() as u64, text.len() as u64);
+        let mut old = &self.locked;
+        old.seek(SeekFrom::Start(self.len - kept))?;
+        self.locked = durable::replace(&self.path, |file| {
+            file.write_all(nodes.as_bytes())?;
+            file.write_all(rows.as_bytes())?;
+            let is_whole = io::copy(&mut old.take(kept), file)? == kept;
+            if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+        })?;
+        self.nodes_len = nodes.len() as u64;
+        self.table_len = self.nodes_len + rows.len() as u64;
+        self.len = self.table_len + kept;
         (self.retry_at, self.unsynced) = (None, None);
         Ok(())
     }
 
-    /// Appends changed policies, or replaces the file if that is due or appending fails. [`Server::sync_nodes_file`] must follow.
-    pub(super) fn store_changes(
-        &mut self,
-        rows: &[PolicyRow],
-        engine: &Engine,
-        now: UnixMillis,
-    ) -> io::Result<()> {
-        let may_append =
-            self.retry_at.is_none() && self.len - self.table_len <= self.table_len.max(MIN_CHANGES);
-        if may_append && self.append(rows).is_ok() { Ok(()) } else { self.save(&engine.nodes_conf(), now) }
+    /// Stores changed policies, and the nodes if there are any. [`Server::sync_nodes_file`] must follow.
+    pub(super) fn store(&mut self, changes: &NodesConf, engine: &Engine, now: UnixMillis) -> io::Result<()> {
+        let is_due = self.len - self.table_len > self.table_len.max(MIN_CHANGES);
+        let is_valid = self.retry_at.is_none() && self.replacements == stored::replacements(engine);
+        let is_kept = is_valid && (self.len >= LARGE || (!is_due && changes.nodes.is_empty()));
+        if !is_kept || self.append(&changes.policies).is_err() {
+            return self.save(engine, now);
+        }
+        if is_due {
+            self.compaction.get_or_insert_default();
+        }
+        if changes.nodes.is_empty() { Ok(()) } else { self.replace_nodes(changes, now) }
+    }
+
+    fn replace_nodes(&mut self, table: &NodesConf, now: UnixMillis) -> io::Result<()> {
+        let rows_len = self.table_len - self.nodes_len;
+        self.replace(&table.node_lines(), "", self.len - self.nodes_len, now)?;
+        self.table_len += rows_len;
+        Ok(())
     }
 
     fn append(&mut self, rows: &[PolicyRow]) -> io::Result<()> {
-        // Somebody may have deleted, replaced or edited it.
-        let found = fs::metadata(&self.path)?;
-        if found.ino() != self.locked.metadata()?.ino() || found.len() != self.len {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        self.protect_users(rows)?;
+        self.check_untouched()?;
+        self.protect_users(rows.iter().any(PolicyRow::is_of_user))?;
         let text = change_lines(rows);
         self.locked.write_all_at(text.as_bytes(), self.len)?;
         self.len += text.len() as u64;
+        self.compaction.iter_mut().for_each(|compaction| compaction.changes += text.len() as u64);
         self.unsynced.get_or_insert_default();
         Ok(())
     }
 
+    /// Somebody may have deleted, replaced or edited the file.
+    fn check_untouched(&self) -> io::Result<()> {
+        let found = fs::metadata(&self.path)?;
+        let is_same = found.ino() == self.locked.metadata()?.ino() && found.len() == self.len;
+        if is_same { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+
+    /// Writes the file again if that has failed, or goes on with its compaction.
+    #[cold]
+    pub(super) fn go_on(&mut self, engine: &Engine, now: UnixMillis) {
+        if self.retry_at.is_some() {
+            match self.save(engine, now) {
+                Ok(()) => tracing::info!("the node table is saved now"),
+                Err(error) => tracing::debug!(%error, "still cannot save the node table"),
+            }
+        } else if let Err(error) = self.compact(engine, now) {
+            tracing::error!(%error, "cannot save the node table");
+        }
+    }
+
+    fn compact(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
+        let Some(mut compaction) = self.compaction.take() else { return Ok(()) };
+        if compaction.walk.go_on(engine, |row| NodesConf::write_row(&mut compaction.rows, &row)) {
+            self.compaction = Some(compaction);
+            Ok(())
+        } else if self.check_untouched().is_ok() {
+            self.replace_table(engine, compaction.rows, compaction.changes, now)
+        } else {
+            self.save(engine, now)
+        }
+    }
+
+    /// When [`NodesFile::go_on`] has something to do.
+    pub(super) fn next_work(&self) -> Option<UnixMillis> {
+        self.retry_at.or(self.compaction.as_ref().map(|_| UnixMillis(0)))
+    }
+
     /// Rows of users hold hashes of passwords. A new file takes the mode of the old one.
-    fn protect_users(&self, rows: &[PolicyRow]) -> io::Result<()> {
-        match rows.iter().any(PolicyRow::is_of_user) {
+    fn protect_users(&self, has_users: bool) -> io::Result<()> {
+        match has_users {
             true => self.locked.set_permissions(fs::Permissions::from_mode(0o600)),
             false => Ok(()),
         }
@@ -162,10 +257,19 @@ impl NodesFile {
         self.unsynced.iter_mut().for_each(|slots| slots.push(slot));
     }
 
-    /// When the file is to be written again, if that has failed: a restart would otherwise find the node in the cluster of
-    /// before.
-    pub(crate) fn next_retry(&self) -> Option<UnixMillis> {
-        self.retry_at
+    /// Makes the appended changes durable, by replacing the file if nothing else helps.
+    pub(super) fn sync(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
+        // After a failed sync, another one may succeed without having written anything.
+        if self.unsynced.is_none() || (self.retry_at.is_none() && self.locked.sync_data().is_ok()) {
+            self.unsynced = None;
+            return Ok(());
+        }
+        self.save(engine, now)
+    }
+
+    /// Whether the file lacks something, because writing it has failed.
+    pub(super) fn is_behind(&self) -> bool {
+        self.retry_at.is_some()
     }
 }
 
@@ -173,12 +277,11 @@ impl Server {
     /// Syncs the changes that were appended. If they cannot be stored, their clients are closed without a reply.
     #[inline]
     pub(super) fn sync_nodes_file(&mut self) {
-        let Some(slots) = self.nodes_file.unsynced.take() else { return };
-        if self.nodes_file.locked.sync_data().is_ok() {
-            return;
-        }
-        if let Err(error) = self.nodes_file.save(&self.engine.nodes_conf(), self.now) {
+        if self.nodes_file.unsynced.is_some()
+            && let Err(error) = self.nodes_file.sync(&self.engine, self.now)
+        {
             tracing::error!(%error, "cannot save the node table");
+            let slots = self.nodes_file.unsynced.take().unwrap_or_default();
             slots.into_iter().for_each(|slot| self.clients.close(slot, Closing::Now));
         }
     }

@@ -17,7 +17,7 @@ impl Server {
         }
         let hold = self.aof.append(&self.effects);
         self.clients.hold = hold;
-        let (mut header, mut unsaved) = (None, None::<String>);
+        let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
         let by = Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
         for effect in self.effects.iter() {
             match (effect, &unsaved) {
@@ -26,8 +26,9 @@ impl Server {
                     self.clients.reply_failure(*client, why, acting);
                 }
                 // Nor is another node told that tombstones are stored.
-                (Effect::Send { message: Outgoing::Other(message), .. }, Some(_))
-                    if matches!(**message, Message::Kept { question: 0, whole: true, .. }) => {}
+                (Effect::Send { message: Outgoing::Other(message), .. }, _)
+                    if (has_saved && may_confirm_storage(message))
+                        && (unsaved.is_some() || self.nodes_file.sync(&self.engine, self.now).is_err()) => {}
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
                     self.lookups.take_answer(*question, piece, self.now);
@@ -71,11 +72,11 @@ impl Server {
                 (Effect::CloseLink { link }, _) => self.bus.close_link(*link, by),
                 (Effect::PeerFeatures { link, features }, _) => self.bus.set_features(*link, *features),
                 (Effect::SaveNodes(conf), _) => {
-                    let saved = self.nodes_file.store(conf, &self.engine, self.now, acting);
+                    let saved = self.nodes_file.store_for(acting, conf, &self.engine, self.now);
                     if !conf.nodes.is_empty() {
                         self.bus.members.update(conf);
                     }
-                    unsaved = saved.err().or(unsaved);
+                    (has_saved, unsaved) = (true, saved.err().or(unsaved));
                 }
             }
         }
@@ -83,24 +84,24 @@ impl Server {
 }
 
 impl NodesFile {
-    /// Stores a node table, or the changed policies if it has no nodes. An error is the reply for those who would be told OK.
-    fn store(
+    /// Stores changes for the client that acts. An error is the reply for those who would be told OK.
+    fn store_for(
         &mut self,
+        acting: u32,
         conf: &NodesConf,
         engine: &Engine,
         now: UnixMillis,
-        acting: u32,
     ) -> Result<(), String> {
-        self.stores += 1;
-        let saved = if conf.nodes.is_empty() {
-            self.store_changes(&conf.policies, engine, now)
-        } else {
-            self.save(conf, now)
-        };
+        let saved = self.store(conf, engine, now);
         self.await_sync(acting);
         saved.map_err(|error| {
             tracing::error!(%error, "cannot save the node table");
             format!("ERR error saving the cluster node config: {}", os_text(&error))
         })
     }
+}
+
+/// Whether a message may tell another node that tombstones are stored.
+fn may_confirm_storage(message: &Message<'_>) -> bool {
+    matches!(message, Message::Kept { question: 0, whole: true, .. })
 }

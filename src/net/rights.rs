@@ -10,7 +10,7 @@ use super::sight;
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::reply::refusal_text;
 use crate::command::{CommandError, CommandSpec};
-use crate::engine::{PolicyField, Refusal, Reply, Request, TopicRequest};
+use crate::engine::{PolicyField, Refusal, Reply, Request, TopicRequest, stored};
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
 use crate::types::{Args, JobId, Span};
 
@@ -176,10 +176,8 @@ impl Server {
             }
             // Dead letters go back to the queues that send theirs to this one.
             (Request::Move { from, .. }, Need::AllQueues) => {
-                let policies = self.engine.nodes_conf().policies;
-                let mut senders = policies.iter().filter(|row| {
-                    *row.field == *PolicyField::DeadQueue.name().as_bytes()
-                        && row.value.as_deref() == Some(from)
+                let mut senders = stored::rows(&self.engine).filter(|row| {
+                    *row.field == *PolicyField::DeadQueue.name().as_bytes() && row.value == Some(from)
                 });
                 from.strip_suffix(b".dead").is_none_or(may_write) && senders.all(|row| may_write(&row.queue))
             }

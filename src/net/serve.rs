@@ -2,9 +2,9 @@
 
 use super::client::{Closing, ReadEnd};
 use super::guard::STRANGER_HOLDS;
-use super::nodes_file::CHANGE_COST;
 use super::server::{READ_BUFFER, Server};
 use crate::command::{CommandSpec, resolve};
+use crate::engine::{Effort, effort};
 use crate::resp::{Next, RequestReader};
 use crate::types::Args;
 use crate::types::limits::MAX_QUERY_BUFFER;
@@ -16,7 +16,8 @@ const LARGE_READ: usize = 1024 * 1024;
 const HEAD_READ: usize = 2 * 1024;
 /// How much of one client's input is run in one turn.
 const BUDGET_BYTES: usize = 64 * 1024;
-const BUDGET_REQUESTS: usize = 512;
+/// What any request counts against [`Effort::BUDGET`], so that 512 of them fit.
+const REQUEST_EFFORT: usize = 4;
 /// How much output one client may produce in one turn; its limits are looked at when the turn ends.
 const BUDGET_OUTPUT: usize = 1024 * 1024;
 
@@ -26,7 +27,7 @@ const MOST_AWAITED: usize = 1024;
 /// What one client may still do in this turn.
 struct Budget {
     bytes: usize,
-    requests: usize,
+    effort: usize,
     /// The length at which its output has had its share.
     output: usize,
 }
@@ -51,7 +52,7 @@ impl Server {
         let mut reader = std::mem::take(&mut client.reader);
         let mut input = std::mem::take(&mut client.input);
         let output = client.output.len() + BUDGET_OUTPUT;
-        let mut budget = Budget { bytes: BUDGET_BYTES, requests: BUDGET_REQUESTS, output };
+        let mut budget = Budget { bytes: BUDGET_BYTES, effort: Effort::BUDGET, output };
         let mut held = !input.is_empty() && self.run_pending(slot, &mut reader, &mut input, &mut budget);
         while !held && self.clients.acting(slot).readable && budget.bytes > 0 {
             held = self.read_more(slot, &mut reader, &mut input, &mut scratch, &mut budget);
@@ -201,7 +202,7 @@ impl Server {
     ) -> Ran {
         let mut at = 0;
         loop {
-            if budget.requests == 0 || !self.may_run(slot, budget) {
+            if budget.effort == 0 || !self.may_run(slot, budget) {
                 return Ran::Held { at };
             }
             let rest = &buffer[at..];
@@ -216,12 +217,12 @@ impl Server {
                     return Ran::Held { at };
                 }
                 Ok(Next::Request { end }) => {
-                    let stores = self.nodes_file.stores;
+                    let before = effort(&self.engine);
                     self.execute(slot, reader.args(rest));
                     reader.finish();
                     at += end;
-                    let cost = if stores == self.nodes_file.stores { 1 } else { CHANGE_COST };
-                    budget.requests = budget.requests.saturating_sub(cost);
+                    let cost = effort(&self.engine).since(before).wrapping_add(REQUEST_EFFORT);
+                    budget.effort = budget.effort.saturating_sub(cost);
                 }
                 Ok(Next::NeedMore { keep }) => return Ran::NeedMore { at, keep },
                 Err(error) => {

@@ -60,8 +60,6 @@ pub(crate) struct Server {
     pub(super) users: Users,
     /// Which of the engine's versions of the users these are.
     pub(super) users_version: u64,
-    /// The rules that `users` were parsed from.
-    pub(super) adopted_users: crate::engine::UserRules,
     /// Set while the engine answers a list for a user with limited rights; see [`sight::listing`].
     pub(super) listing: Option<Right>,
     pub(super) lookups: Lookups,
@@ -145,7 +143,7 @@ impl Server {
         let now = parts.clock.tick();
         let mut bus = Bus::new(now);
         bus.note_restore(&parts.config);
-        bus.members.update(&parts.engine.nodes_conf());
+        bus.members.update(&crate::engine::stored::node_table(&parts.engine));
         Ok(Server {
             poll: parts.poll,
             listeners: parts.listeners,
@@ -167,7 +165,6 @@ impl Server {
             guard: Guard::new(&parts.config),
             users: Users::default(),
             users_version: 0,
-            adopted_users: Default::default(),
             listing: None,
             lookups: Lookups::default(),
             audit: None,
@@ -236,7 +233,9 @@ impl Server {
         self.continue_lookups();
         self.look_for_seeds();
         self.watch_certificates();
-        self.save_nodes_again();
+        if self.nodes_file.next_work().is_some_and(|at| at <= self.now) {
+            self.nodes_file.go_on(&self.engine, self.now);
+        }
         self.end_pause();
         self.answer_guessers();
         self.housekeeping();
@@ -257,7 +256,7 @@ impl Server {
         }
         let housekeeping = self.needs_housekeeping().then_some(self.next_housekeeping);
         let seeds = self.resolver.as_ref().and_then(Resolver::next_deadline);
-        let others = [self.bus.next_deadline(), seeds, self.aof.next_rewrite(), self.nodes_file.next_retry()];
+        let others = [self.bus.next_deadline(), seeds, self.aof.next_rewrite(), self.nodes_file.next_work()];
         let next = [self.engine.next_deadline(), self.paused_until, housekeeping, self.guard.next_deadline()];
         let more = [self.next_certificate_check(), self.lookups.next_deadline(), self.next_spill_deadline()];
         let next = next.into_iter().chain(others).chain(more).flatten().min();
@@ -287,17 +286,6 @@ impl Server {
             self.engine.advance(self.now, &mut self.effects);
             self.operator.timers_ran(self.now, begin.elapsed());
             self.perform(u32::MAX);
-        }
-    }
-
-    /// Writes the node table once more if that has failed.
-    fn save_nodes_again(&mut self) {
-        if self.nodes_file.next_retry().is_none_or(|at| at > self.now) {
-            return;
-        }
-        match self.nodes_file.save(&self.engine.nodes_conf(), self.now) {
-            Ok(()) => tracing::info!("the node table is saved now"),
-            Err(error) => tracing::debug!(%error, "still cannot save the node table"),
         }
     }
 

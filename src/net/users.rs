@@ -10,7 +10,7 @@ use super::durable;
 use super::process::os_text;
 use super::server::Server;
 use crate::acl::{Users, migrate_file_users};
-use crate::engine::{Control, Input, UserRules, UsersChange};
+use crate::engine::{Control, Input, UserRules, UsersChange, stored};
 
 impl Server {
     /// At the start: the users of the node table, and what somebody has edited in `aclfile` since this node last saw it. A line
@@ -33,9 +33,16 @@ impl Server {
         Ok(())
     }
 
-    /// ACL SETUSER and DELUSER: these are the users from now on.
-    pub(super) fn change_users(&mut self, users: &Users) -> Result<(), String> {
-        self.submit_users(difference(&self.users.rules_unlike(users), &users.rules_unlike(&self.users)))
+    /// ACL SETUSER and DELUSER: `change` gets the users with these names.
+    pub(super) fn change_users<'a, T>(
+        &mut self,
+        names: impl Iterator<Item = &'a [u8]>,
+        change: impl FnOnce(&mut Users) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let mut users = self.users.copy_of(names);
+        let before = users.rules();
+        let result = change(&mut users)?;
+        self.submit_users(difference(&before, &users.rules())).map(|()| result)
     }
 
     /// ACL LOAD: the users of the file, and no others.
@@ -67,8 +74,9 @@ impl Server {
     fn adopt_users(&mut self) {
         let earlier_default = Arc::clone(self.users.default_user());
         self.users_version = self.engine.users_version();
-        let before = std::mem::replace(&mut self.adopted_users, self.engine.users());
-        self.users.adopt_changes(&before, &self.adopted_users);
+        for (name, rules) in stored::take_changed_users(&mut self.engine) {
+            self.users.adopt_user(&name, rules.as_deref());
+        }
         self.rights_changed(&earlier_default);
     }
 
@@ -84,11 +92,9 @@ impl Server {
         }
         self.step(Input::Control(Control::Users(Box::new(change))), u32::MAX);
         self.follow_users();
-        match self.nodes_file.next_retry() {
-            Some(_) => {
-                Err("The change holds, but the node table cannot be saved; the log says why".to_owned())
-            }
-            None => Ok(()),
+        match self.nodes_file.is_behind() {
+            true => Err("The change holds, but the node table cannot be saved; the log says why".to_owned()),
+            false => Ok(()),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 /// A number without leading or trailing zeros. Zero has no digits and no sign.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Decimal<'a> {
     is_negative: bool,
     whole: &'a [u8],

@@ -11,6 +11,8 @@
 //! job, however it is written.
 
 use std::fmt;
+#[cfg(feature = "server")]
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use super::Extras;
 use super::decimal::Decimal;
@@ -152,6 +154,34 @@ impl Filter {
             }
         })
     }
+}
+
+/// Keys, by which many filters are searched for those that a job may pass.
+#[cfg(feature = "server")]
+impl Filter {
+    /// A job that passes has one of these keys. None if the filter requires no value, or allows many.
+    pub(crate) fn keys(&self) -> Vec<u64> {
+        const MOST_KEYS: usize = 16;
+        let keys = self.conditions.iter().find_map(|Condition { name, test }| match test {
+            Test::Is(Comparison::Equal, word) => Some(vec![key(name, &word.text)]),
+            Test::In(values) if values.len() <= MOST_KEYS => {
+                Some(values.iter().map(|value| key(name, value)).collect())
+            }
+            _ => None,
+        });
+        keys.unwrap_or_default()
+    }
+
+    /// One key for each attribute of a job.
+    pub(crate) fn keys_of_job(extras: &Extras<'_>) -> impl Iterator<Item = u64> {
+        Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).map(|(name, value)| key(name, value))
+    }
+}
+
+/// The same for all spellings of a number.
+#[cfg(feature = "server")]
+fn key(name: &[u8], value: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((name, Decimal::parse(value).ok_or(value)))
 }
 
 impl Comparison {

@@ -2,6 +2,9 @@
 //!
 //! Field and value are text, so that a node keeps and passes on what only a newer version understands.
 
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
 use super::NodeId;
 
 /// One field of the policy of a queue, or of all queues whose names begin alike.
@@ -51,11 +54,17 @@ impl PolicyRow {
     /// The row as one word: `queue/field/clock@node/value`. The value is missing when it was deleted; `here` stands in
     /// the place of a missing stamp.
     pub fn word(&self) -> String {
-        let stamp = self.stamp.map_or("here".to_owned(), |stamp| format!("{}@{}", stamp.clock.0, stamp.node));
-        let word = format!("{}/{}/{stamp}", escaped(&self.queue), escaped(&self.field));
-        match &self.value {
-            Some(value) => word + "/" + &escaped(value),
-            None => word,
+        let mut word = String::new();
+        self.borrowed().write_word(&mut word);
+        word
+    }
+
+    pub(crate) fn borrowed(&self) -> RowRef<'_> {
+        RowRef {
+            queue: Cow::Borrowed(&self.queue),
+            field: &self.field,
+            value: self.value.as_deref(),
+            stamp: self.stamp,
         }
     }
 
@@ -79,18 +88,53 @@ impl PolicyRow {
     }
 }
 
-/// Letters, digits and a few signs stay; all other bytes become `%` and two digits.
-fn escaped(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for byte in bytes {
-        if byte.is_ascii_alphanumeric() || b"-_.:*+=".contains(byte) {
-            text.push(char::from(*byte));
-        } else {
-            let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value)]);
-            text.extend(['%', digit(byte >> 4), digit(byte & 15)]);
+/// A [`PolicyRow`] that borrows its parts, so that a large map is stored without a copy of each.
+#[derive(Clone, Debug)]
+pub(crate) struct RowRef<'a> {
+    pub(crate) queue: Cow<'a, [u8]>,
+    pub(crate) field: &'a [u8],
+    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) stamp: Option<Stamp>,
+}
+
+impl RowRef<'_> {
+    #[cfg(feature = "server")]
+    pub(crate) fn into_row(self) -> PolicyRow {
+        let RowRef { queue, field, value, stamp } = self;
+        PolicyRow { queue: queue.into(), field: field.into(), value: value.map(Box::from), stamp }
+    }
+
+    /// Appends the text of [`PolicyRow::word`].
+    pub(crate) fn write_word(&self, text: &mut String) {
+        for part in [&self.queue, self.field] {
+            write_escaped(text, part);
+            text.push('/');
+        }
+        match self.stamp {
+            Some(Stamp { clock, node }) => {
+                write!(text, "{}@", clock.0).expect("a string takes any text");
+                text.push_str(str::from_utf8(&node.text()).expect("hexadecimal digits are ASCII"));
+            }
+            None => text.push_str("here"),
+        }
+        if let Some(value) = self.value {
+            text.push('/');
+            write_escaped(text, value);
         }
     }
-    text
+}
+
+/// Letters, digits and a few signs stay; all other bytes become `%` and two digits.
+fn write_escaped(text: &mut String, bytes: &[u8]) {
+    let is_plain = |byte: &u8| {
+        byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b':' | b'*' | b'+' | b'=')
+    };
+    let digit = |value: u8| char::from(super::node::HEX[usize::from(value)]);
+    for run in bytes.split_inclusive(|byte| !is_plain(byte)) {
+        let (plain, other) = run.split_at(run.len() - usize::from(!run.last().is_some_and(is_plain)));
+        text.push_str(str::from_utf8(plain).expect("plain bytes are ASCII"));
+        other.iter().for_each(|byte| text.extend(['%', digit(byte >> 4), digit(byte & 15)]));
+    }
 }
 
 fn unescaped(text: &str) -> Option<Box<[u8]>> {

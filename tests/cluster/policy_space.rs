@@ -1,7 +1,7 @@
 //! The limits of the policy map: tombstones do not fill it, and are not dropped before every node has them.
 
 use disque::bus::Features;
-use disque::types::Millis;
+use disque::types::{Millis, PolicyRow};
 
 use crate::net::{Net, Place};
 
@@ -89,4 +89,22 @@ fn a_pattern_counts_against_the_largest_topic_that_it_matches() {
         |topic: &str, number| net.say(0, &format!("QBIND {topic} {}", &long(number)[..16_000])) == "+OK";
     assert_eq!((0..100).take_while(|number| bind("news.a", *number)).count(), 65);
     assert_eq!([bind("news.*", 100), bind("news.a", 0), bind("news.b*", 100)], [false, true, true]);
+}
+
+#[test]
+fn a_node_that_was_away_gets_a_large_map_before_it_adds_a_job() {
+    let mut net = Net::cluster(2);
+    net.kill(1);
+    net.say(0, "QCONF SET z pause all");
+    net.kill(0);
+    let disk = &mut net.nodes[0].disk;
+    let pause = disk.policies[0].clone();
+    disk.policies.extend(
+        (0..5000).map(|number| PolicyRow { queue: format!("q.{number}").as_bytes().into(), ..pause.clone() }),
+    );
+    let first = net.restart(0);
+    let back = net.restart(1);
+    assert!(net.say(back, "ADDJOB z x 0 REPLICATE 1").starts_with("-PAUSED"));
+    let rows = |place: Place| net.nodes[place].engine.nodes_conf().policies;
+    assert!(rows(back) == rows(first));
 }

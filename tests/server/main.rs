@@ -21,6 +21,7 @@ mod aof_kill;
 mod attacks;
 mod backup;
 mod benchmark;
+mod budgets;
 mod bulky;
 mod bus;
 mod certificates;

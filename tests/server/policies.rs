@@ -19,7 +19,7 @@ fn pipeline(client: &mut Connection, numbers: std::ops::Range<usize>, command: &
     numbers.map(|_| client.reply()).collect()
 }
 
-fn all_succeed(client: &mut Connection, numbers: std::ops::Range<usize>, command: &str) {
+pub(crate) fn all_succeed(client: &mut Connection, numbers: std::ops::Range<usize>, command: &str) {
     let failed =
         pipeline(client, numbers, command).into_iter().find(|reply| matches!(reply, Value::Error(_)));
     assert_eq!(failed.as_ref().map(text), None, "{command}");
@@ -75,6 +75,33 @@ fn the_file_is_compacted_and_replaced_when_it_was_deleted() {
     assert!(fs::read_to_string(&path).unwrap().contains("/10000\n"));
     fs::remove_dir_all(server.dir.path()).unwrap();
     assert!(text(&client.run("QCONF SET q retry 8")).starts_with("ERR error saving"));
+}
+
+#[test]
+fn a_large_file_loses_no_change_when_it_is_compacted_or_its_nodes_are_replaced() {
+    let dir = Scratch::new();
+    let mut server = start(dir.path(), "");
+    let len = || fs::metadata(dir.path().join("nodes.conf")).unwrap().len();
+    for round in 1..=4 {
+        let mut client = server.connect();
+        for (command, count) in [
+            (format!("ACL SETUSER u# on ~q{round} +@all"), 1100),
+            (format!("QCONF SET q.# max-length {round}"), 7000),
+            (format!("QCONF SET p.#* retry {round}"), 1100),
+            (format!("PAUSE p.# {}", ["all", "none"][round % 2]), 40),
+            ("CLUSTER SAVECONFIG".to_owned(), round % 2),
+            (format!("QCONF SET q.# retry {round} ttl 1h keep {round}"), 7000),
+            (format!("QCONF DEL q.{round}#"), 100),
+        ] {
+            all_succeed(&mut client, 0..count, &command);
+        }
+        let before = definitions(&server);
+        let written = len();
+        kill(server);
+        server = start(dir.path(), "");
+        assert!(definitions(&server) == before, "round {round}");
+        assert!(written < len() * 5 / 2, "{written} bytes for a table of {}", len());
+    }
 }
 
 #[test]

@@ -238,7 +238,11 @@ fn a_full_disk_refuses_jobs_and_is_freed_by_workers() {
     kill(server);
     let (server, mut client) = start(dir.path(), "--auto-aof-rewrite-min-size 1mb");
     assert_eq!(take(&mut client, "q", added - 1500), Vec::from_iter(1500..added));
-    add(&mut client, "q", 0..2000, "");
+    // Segments are deleted in the background.
+    for number in 0..2000 {
+        let line = format!("ADDJOB q {} 0", body(number));
+        wait_until("the job is accepted", || !matches!(client.run(&line), Value::Error(_)));
+    }
     drop(server);
     let _ = Command::new("umount").arg(dir.path()).status();
 }

@@ -27,6 +27,21 @@ def change(run: Run) -> None:
             run.client.pipeline(command.replace("#", str(number)).split() for number in range(CHANGES))
 
 
+@scenario(n=3_500)
+def full_map(run: Run) -> None:
+    """Replacing nodes.conf, up to nearly the most values that a node takes."""
+    run.client.pipeline(("QCONF", "SET", f"q{number}", "retry", "5") for number in range(run.n))
+    with run.measure(5 * run.n):
+        run.client.pipeline([("CLUSTER", "SAVECONFIG")] * 5, depth=1)
+
+
+@scenario(n=1_000)
+def users(run: Run) -> None:
+    """Creating N users."""
+    with run.measure(run.n):
+        run.client.pipeline(("ACL", "SETUSER", f"u{number}", "on", "nopass", "~q*", "+@all") for number in range(run.n))
+
+
 @scenario(n=10_000, cluster=True)
 def churn(run: Run) -> None:
     """QCONF SET and DEL on new names."""
@@ -46,7 +61,7 @@ def bind(run: Run) -> None:
     with run.measure(run.n, "QBIND"):
         _bind(run)
     with run.measure(10 * run.n, "fan-out"):
-        run.client.pipeline([("ADDJOB", "news", "x", 0)] * 10, depth=1)
+        run.client.pipeline([("ADDJOB", "news", "x", 0)] * 10)
 
 
 @scenario(n=50, cluster=True)

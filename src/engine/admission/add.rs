@@ -59,6 +59,7 @@ pub(crate) fn add_jobs(
         Ok(draft) => draft,
         Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
     };
+    store.rt.effort.add_jobs(bodies.len());
     let jobs: Vec<JobIndex> =
         bodies.into_iter().map(|body| store.make(Draft { body: body.into(), ..draft.clone() })).collect();
     if create::needs_others(store, &draft) && draft.replication != Replication::Async {

@@ -296,7 +296,10 @@ fn check_queue(
 /// Options that contradict each other.
 #[inline(always)]
 fn check_options(job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
-    if is_grouped(job) && (terms.retry.is_zero() || job.replication == Replication::Async) {
+    if !job.extras.is_empty()
+        && (terms.retry.is_zero() || job.replication == Replication::Async)
+        && is_grouped(job)
+    {
         Err(Refusal::GroupUnconfirmed)
     } else if terms.replicate > 1 && terms.retry.is_zero() {
         Err(Refusal::AtMostOnceReplicated)
@@ -314,7 +317,7 @@ fn is_grouped(job: &AddJob<'_>) -> bool {
 
 #[inline(always)]
 pub(super) fn is_strictly_ordered(job: &AddJob<'_>, policy: &Policy) -> bool {
-    is_grouped(job) && policy.group_order == GroupOrder::Strict
+    !job.extras.is_empty() && policy.group_order == GroupOrder::Strict && is_grouped(job)
 }
 
 /// RETRY when it is not given: a tenth of the time to live in whole seconds, between one second and five minutes.

@@ -1,11 +1,8 @@
 //! A job that enters a topic takes the list of its bound queues with it, so that every holder can fan it out alike.
 
-use std::collections::BTreeSet;
-
 use super::admit::{Terms, default_retry, is_strictly_ordered};
 use super::origin::Origin;
 use crate::engine::api::policy::PolicyField;
-use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::AddJob;
 use crate::engine::store::Store;
@@ -22,7 +19,7 @@ const FAN_OUT_AGAIN: Millis = Millis(2000);
 #[cold]
 #[inline(never)]
 pub(super) fn add_targets(
-    store: &Store,
+    store: &mut Store,
     job: &mut AddJob<'_>,
     policy: &QueuePolicy,
     origin: Origin,
@@ -33,13 +30,10 @@ pub(super) fn add_targets(
     }
     // A status check that is redriven is still one.
     let origin = if origin == Origin::Move && is_derived(&job.extras) { Origin::StatusCheck } else { origin };
-    let bindings: Vec<&Binding> = store
-        .queues
-        .policies
-        .bindings(job.queue)
-        .filter(|binding| origin.follows(binding, job.queue))
-        .collect();
-    if bindings.is_empty() {
+    let bindings = store.queues.policies.bindings(job.queue);
+    let followed = bindings.filter(|all| all.any().is_some_and(|one| origin.follows(one, job.queue)));
+    let lists: Vec<Vec<&[u8]>> = followed.map(|bindings| bindings.queues_for(&job.extras)).collect();
+    if lists.is_empty() {
         job.extras.set(STAYS, b"");
         return Ok(());
     }
@@ -47,13 +41,15 @@ pub(super) fn add_targets(
     if is_at_most_once && matches!(origin, Origin::Client | Origin::Replay) {
         return Err(Refusal::TopicAtMostOnce);
     }
-    let (mut targets, mut ttls, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for Binding { queue, filter, .. } in bindings {
+    let (mut targets, mut ttls, mut last_retry) = (Vec::new(), Vec::new(), None);
+    for (number, queue) in lists.iter().enumerate().flat_map(|(n, list)| list.iter().map(move |it| (n, *it)))
+    {
         // A queue that several bindings let the job into gets it once.
-        if filter.as_ref().is_some_and(|filter| !filter.admits(&job.extras)) || !seen.insert(queue) {
+        if lists[..number].iter().any(|earlier| earlier.binary_search(&queue).is_ok()) {
             continue;
         }
-        let bound = store.policy_by_name(store.queues.find(queue), queue);
+        // The map is mostly smaller than the queues, and so more often in the cache.
+        let bound = store.queues.policies.told(queue);
         let has_own_ttl = job.ttl.is_none()
             && bound.ttl != policy.ttl
             && store.queues.policies.is_set(queue, PolicyField::Ttl);
@@ -65,12 +61,15 @@ pub(super) fn add_targets(
             Some(retry) => retry,
             None => default_retry(if has_own_ttl { bound.ttl.millis() } else { terms.ttl }),
         };
-        Pairs::push(&mut targets, (queue, &retry.show()));
+        last_retry.take_if(|(last, _)| *last != retry);
+        let (_, text) = last_retry.get_or_insert_with(|| (retry, retry.show()));
+        Pairs::push(&mut targets, (queue, text));
         if !is_at_most_once {
             let majority = if is_strictly_ordered(job, &bound) { store.nodes.majority() } else { 1 };
             terms.replicate = terms.replicate.max(bound.replicate.unwrap_or(1)).max(majority);
         }
     }
+    store.rt.effort.add_jobs(lists.iter().map(Vec::len).sum());
     // A node of an earlier release may have joined since the bindings were made.
     if !store.can_all_read_targets(targets.len() + ttls.len()) && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);

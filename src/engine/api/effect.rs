@@ -295,8 +295,8 @@ impl Effects {
         Effects::default()
     }
 
-    /// The same for a driver that appends changed policies to the stored table. It gets them as a [`Effect::SaveNodes`] without
-    /// nodes.
+    /// The same for a driver that appends changed policies to the stored table. Its [`Effect::SaveNodes`] have only the
+    /// changed rows, and no nodes unless those must be stored. `stored.rs` has the rest.
     pub(crate) fn appending_policies() -> Effects {
         Effects { appends_policies: true, ..Effects::default() }
     }

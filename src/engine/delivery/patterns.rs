@@ -24,6 +24,8 @@ const MOMENT: Millis = Millis(500);
 pub(super) const LOOK_AGAIN: Millis = Millis(250);
 /// How often the other nodes are asked for their queues, and for how long these are remembered.
 const ASK_EVERY: Millis = Millis(1000);
+/// How long a fetch that finds nothing waits beyond its deadline while wildcard policies spread.
+const LONGEST_SWEEP: Millis = Millis(1000);
 /// How long the index of a prefix outlasts its last use.
 const INDEX_LIFETIME: Millis = Millis(60_000);
 /// The work on indexes in one step, in slots of the queue table.
@@ -197,8 +199,9 @@ impl Delivery {
         };
         let prefix = request.pattern.strip_suffix(b"*").unwrap_or(request.pattern);
         if request.wait == Wait::No {
-            // A transaction cannot wait for the index.
+            // A transaction cannot wait for the index, nor for a wildcard policy to reach the queues.
             self.patterns.touch(store, prefix, usize::MAX);
+            store.finish_sweep(prefix);
         }
         self.patterns.last_ticket += 1;
         let (ticket, count, with, lease) =
@@ -229,6 +232,12 @@ impl Delivery {
         let rows = out.rows_since(mark);
         if !rows.is_empty() {
             out.reply(client, Reply::Jobs { rows, with: wait.with });
+        } else if wait.deadline <= now
+            && store.is_sweeping(&wait.prefix)
+            && now < wait.deadline + LONGEST_SWEEP
+        {
+            // A queue that has just been resumed may not be in the index yet.
+            self.wait_in_lines(store, client, Vec::new(), now + Millis(1), wait, out);
         } else if wait.deadline <= now {
             out.reply(client, Reply::NoJob);
         } else if store.nodes.is_leaving() {

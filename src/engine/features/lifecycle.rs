@@ -47,7 +47,8 @@ impl FeatureSet {
 
     /// When a feature has background work next.
     pub(crate) fn next_feature_work(&self, store: &Store) -> Option<UnixMillis> {
-        let scans = (self.purges.has_work() || self.resumption.has_work()).then_some(store.rt.now);
+        let scans = (self.purges.has_work() || self.resumption.has_work() || self.transfers.has_work())
+            .then_some(store.rt.now);
         let times = [
             scans,
             self.missed_bindings.next_deadline(),
@@ -89,6 +90,7 @@ impl FeatureSet {
         for (client, request) in self.joining.continue_joining(store, out) {
             request.run(|request| self.add(store, replicator, searches, client, request, out));
         }
+        self.transfers.continue_transfers(store, out);
         self.continue_chains(store, replicator, searches, out);
         self.bulk.continue_bulk(store, replicator, out);
         self.subscriptions.look_at_subscriptions(store, replicator, &mut self.bulk, out);

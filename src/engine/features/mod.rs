@@ -26,6 +26,7 @@ use fencing::Forwards;
 use history::read::Readings;
 use history::replay::Replays;
 use joining::Joining;
+use qconf::transfers::Transfers;
 use query::global::Questions;
 use schedules::Schedules;
 use timers::Resumption;
@@ -50,4 +51,5 @@ pub(crate) struct FeatureSet {
     pub(crate) missed_bindings: MissedBindings,
     pub(crate) forwards: Forwards,
     pub(crate) joining: Joining,
+    pub(crate) transfers: Transfers,
 }

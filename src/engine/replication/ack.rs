@@ -217,7 +217,7 @@ impl Replicator {
             store.add_holders(index, NodeSet::only(sender));
         }
         answer_set_ack(store, sender, index, nodes_known, digest, out);
-        if news && store.jobs.find(&id) == Some(index) {
+        if news && store.jobs.get(index).is_some_and(|job| job.id == id) {
             collect_later(store, index);
         }
     }

@@ -52,7 +52,8 @@ impl Replicator {
         if store.is_image_purged(&image, name) {
             return cancel::refuse_purged(store, sender, id, out);
         }
-        match store.jobs.find(&id) {
+        let known = store.jobs.find(&id);
+        match known {
             Some(index) => {
                 copy::learn_holders(store, index, &image.nodes, out);
                 store.merge_failures(index, &image.extras);
@@ -77,7 +78,7 @@ impl Replicator {
         if confirm != Confirm::No {
             store.tell(sender, id, Notice::GotJob, out);
         }
-        if let Some(index) = store.jobs.find(&id)
+        if let Some(index) = known.and_then(|_| store.jobs.find(&id))
             && store.jobs[index].phase == Phase::Ended
         {
             ack::tell_of_ack(store, sender, index, out);

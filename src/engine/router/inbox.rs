@@ -13,7 +13,7 @@ use crate::engine::features::history::read;
 use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
-use crate::engine::features::{fencing, joining, prepared};
+use crate::engine::features::{fencing, prepared};
 use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer};
 use crate::types::{Filter, FilterError, JobId, NodeId, NodeIndex, UnixMillis};
@@ -147,7 +147,7 @@ impl Engine {
                 }
             }
             Message::PolicyDigests { digests } => {
-                gossip::policy_digests(&mut self.store, sender, &digests, out)
+                gossip::policy_digests(&mut self.store, &mut self.features.transfers, sender, &digests, out)
             }
             Message::Policies { rows } => gossip::policies_message(&mut self.store, &rows),
             Message::Order { number, ends, search } => {
@@ -221,7 +221,7 @@ impl Engine {
                 self.features.continue_chains(&mut self.store, &mut self.replicator, &mut self.searches, out);
             }
             Some(Extension::Probe { follows_policies }) => {
-                joining::answer_probe(&mut self.store, sender, follows_policies, out)
+                self.features.transfers.probed(&mut self.store, sender, follows_policies, out)
             }
             Some(Extension::ProbeReply { follows_policies, reached }) => self
                 .features

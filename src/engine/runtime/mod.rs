@@ -1,6 +1,7 @@
 //! What every layer above needs: the time, randomness, blocked clients, events, and scatter-gather.
 
 pub(crate) mod blocked;
+pub(crate) mod effort;
 pub(crate) mod event;
 pub(crate) mod gather;
 pub(crate) mod handles;
@@ -13,6 +14,7 @@ use rand::{Rng as _, SeedableRng as _};
 use crate::engine::api::settings::EngineSettings;
 use crate::types::UnixMillis;
 use blocked::Blocked;
+use effort::Effort;
 use event::Event;
 
 /// The surroundings of a step.
@@ -28,6 +30,7 @@ pub(crate) struct Runtime {
     pub(crate) events: VecDeque<Event>,
     /// Until then there is no background work to do.
     pub(crate) work_at: UnixMillis,
+    pub(crate) effort: Effort,
     /// This node has just joined or restarted, and may not know all members and policies yet.
     pub(crate) is_joining: bool,
 }
@@ -39,8 +42,8 @@ impl Runtime {
         let (mut ids, rng) = (StdRng::from_seed(seed), StdRng::from_seed(seed.map(|byte| !byte)));
         let table_seed = ids.next_u64();
         let blocked = Blocked::new(table_seed);
-        let (events, work_at) = (VecDeque::new(), UnixMillis::NEVER);
-        (Runtime { settings, now, ids, rng, blocked, events, work_at, is_joining: false }, table_seed)
+        let (events, work_at, effort) = (VecDeque::new(), UnixMillis::NEVER, Effort::default());
+        (Runtime { settings, now, ids, rng, blocked, events, work_at, effort, is_joining: false }, table_seed)
     }
 
     /// There is background work that must go on at this time, if not before.

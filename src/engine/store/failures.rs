@@ -40,7 +40,7 @@ impl Store {
     /// A worker gets a job that has extras.
     #[inline(never)]
     pub(super) fn count_delivery(&mut self, index: JobIndex, out: &mut Effects) {
-        if let Some(before) = self.jobs.extras(&self.jobs[index]).number(DELIVERIES) {
+        if let Some(before) = self.jobs.extras_at(index).number(DELIVERIES) {
             self.record_failure(index, DELIVERIES, &before.saturating_add(1).to_le_bytes(), out);
         }
     }

@@ -196,12 +196,17 @@ impl JobTable {
 
     /// Gives one of a job's extras a value.
     pub(crate) fn set_extra(&mut self, job: JobIndex, tag: Tag, value: &[u8]) {
-        let extras = self.extras_at(job).with(tag, value);
-        self.set_extras(job, extras);
+        let record = self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job));
+        self.extras.set_one(record, job, tag, value);
     }
 
     /// The job's place in its group, if it has one.
+    #[inline]
     pub(crate) fn member(&self, job: JobIndex) -> Option<Member> {
+        if self.extras.groups.is_empty() { None } else { self.member_by_extras(job) }
+    }
+
+    fn member_by_extras(&self, job: JobIndex) -> Option<Member> {
         let record = &self[job];
         self.extras.groups.member(record, job, self.extras_at(job))
     }
@@ -320,7 +325,7 @@ impl JobTable {
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.slab.audit()?;
         self.extras.audit(self.iter())?;
-        self.extras.groups.audit(self.iter().filter_map(|(job, _)| self.member(job)))?;
+        self.extras.groups.audit(self.iter().filter_map(|(job, _)| self.member_by_extras(job)))?;
         let indexed = self.iter().filter(|(job, record)| self.code.slot(&record.id) != job.0).count();
         self.index.audit(indexed)?;
         match self.iter().find(|(job, record)| self.find(&record.id) != Some(*job)) {

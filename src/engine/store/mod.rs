@@ -33,6 +33,7 @@ pub(crate) mod sequence;
 pub(crate) mod sharded;
 pub(crate) mod slot_map;
 pub(crate) mod spill;
+pub(crate) mod tag_set;
 pub(crate) mod tenants;
 pub(crate) mod timer_wheel;
 

@@ -17,6 +17,7 @@ use super::job::JobFlags;
 use super::key_index::{KeyIndex, mark_of};
 use super::phase::Phase;
 use super::retained::{self, KeptIndex};
+use super::tag_set::TagSet;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::event::Event;
@@ -109,6 +110,14 @@ impl Outcomes {
         self.rows.get(id)
     }
 
+    /// The outcomes of those of these jobs that have one.
+    pub(crate) fn get_each(
+        &self,
+        ids: impl Iterator<Item = JobId>,
+    ) -> impl Iterator<Item = (JobId, &Outcome)> {
+        self.rows.get_each(ids)
+    }
+
     /// There is no row with this ID yet.
     fn insert(&mut self, id: JobId, outcome: Outcome) {
         let key = key_of(&id);
@@ -127,6 +136,7 @@ impl Outcomes {
         self.kept.insert(&outcome.extras, id);
         self.bytes += self.index_bytes() - before;
         self.count(&outcome, |sum, bytes| *sum += bytes);
+        self.purging.count_added();
         self.rows.insert(id, outcome);
     }
 
@@ -319,11 +329,15 @@ impl Store {
         let job = &self.jobs[index];
         let (id, extras) = (job.id, self.jobs.extras_at(index));
         let is_waited_for = self.outcomes.is_watched(id);
+        let tags = TagSet::of(extras);
         // The next job with this key must not get the same ID. A tombstone would also end the replicas that DELJOB leaves.
-        if mark_of(extras).is_some() && why == EndReason::Deleted {
+        if tags.has(KEY) && why == EndReason::Deleted {
             self.end_reasons.insert(with_reason(&id, why), self.rt.now);
-        } else if mark_of(extras).is_some() {
+        } else if tags.has(KEY) {
             self.recently_removed.insert(id, self.rt.now);
+        }
+        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, RESULT]) {
+            return;
         }
         let (keep, result) = (self.keep_of(index), extras.get(RESULT));
         if keep.is_none() && result.is_none() && !is_waited_for {
@@ -510,11 +524,11 @@ impl Store {
 
     /// Whether a new job with a key must not get this ID: it is known here, or IDs that derive from it are.
     pub(crate) fn is_id_used(&self, id: &JobId) -> bool {
-        self.remembers(id)
+        let ids = [*id, successor_of(id, Derivation::DeadLetter), successor_of(id, Derivation::Move)];
+        // Side by side, so that their cache misses overlap.
+        ids.map(|id| self.recently_removed.contains(&id, self.rt.now)).contains(&true)
+            || ids.iter().any(|id| self.jobs.find(id).is_some() || self.outcomes.get(id).is_some())
             || self.end_reasons.contains(&with_reason(id, EndReason::Deleted), self.rt.now)
-            || [Derivation::DeadLetter, Derivation::Move]
-                .into_iter()
-                .any(|why| self.remembers(&successor_of(id, why)))
     }
 
     /// Whether this node has heard that the job is over. The other one hears it at this moment.

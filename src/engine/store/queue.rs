@@ -24,6 +24,7 @@ use super::job::Job;
 use super::job_table::JobTable;
 use super::job_table::groups::GroupId;
 use super::policy::map::QueuePolicy;
+use super::tag_set::TagSet;
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::reply::Moved;
 use crate::engine::api::request::PauseState;
@@ -320,8 +321,7 @@ impl Queue {
     #[cold]
     #[inline(never)]
     fn push_by_priority(&mut self, jobs: &mut JobTable, job: JobIndex) -> bool {
-        let extras = jobs.extras_at(job);
-        let is_plain = extras.get(PRIORITY).is_none() && extras.get(PLACE).is_none();
+        let is_plain = !TagSet::of(jobs.extras_at(job)).has_any(&[PRIORITY, PLACE]);
         if is_plain && self.discipline.as_ref().is_some_and(|discipline| discipline.is_needless()) {
             self.discipline = None;
         }

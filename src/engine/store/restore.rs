@@ -265,7 +265,7 @@ impl Store {
             self.queue_again(*index);
         }
         // The queues have seen the groups as they are now.
-        self.jobs.groups_mut().take_changed();
+        self.jobs.groups_mut().forget_changes();
         self.pauses_were_restored();
         self.memory.seen_bodies.clear();
         self.resume_purging_outcomes();

@@ -90,10 +90,13 @@ impl<T: Hashed> ShardedTable<T> {
 
     pub(crate) fn remove(&mut self, hash: u32, is_it: impl FnMut(&T) -> bool) -> Option<T> {
         let shard = self.shard_of(hash);
-        let entries = &mut self.shards.get_mut(shard)?.entries;
+        let Shard { entries, depth } = self.shards.get_mut(shard)?;
         let (entry, _) = entries.find_entry(spread(hash), is_it).ok()?.remove();
         let buckets = entries.num_buckets();
-        if buckets >= SHRINK_FROM_BUCKETS && entries.len() < buckets / 6 {
+        // Empty shards are freed one by one, so that the last removal does not free thousands.
+        if (buckets >= SHRINK_FROM_BUCKETS && entries.len() < buckets / 6)
+            || (entries.is_empty() && *depth > 0)
+        {
             entries.shrink_to(2 * entries.len(), rehash);
         }
         self.len -= 1;

@@ -35,6 +35,10 @@ impl<T> SlotMap<T> {
         self.pages.get(slot as usize / PAGE_SLOTS)?.as_ref()?.values[slot as usize % PAGE_SLOTS].as_ref()
     }
 
+    pub(crate) fn get_mut(&mut self, JobIndex(slot): JobIndex) -> Option<&mut T> {
+        self.pages.get_mut(slot as usize / PAGE_SLOTS)?.as_mut()?.values[slot as usize % PAGE_SLOTS].as_mut()
+    }
+
     /// Returns the value that the job had.
     pub(crate) fn insert(&mut self, JobIndex(slot): JobIndex, value: T) -> Option<T> {
         let number = slot as usize / PAGE_SLOTS;

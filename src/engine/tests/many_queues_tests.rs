@@ -209,3 +209,16 @@ fn a_wildcard_purge_holds_at_once_and_spares_later_jobs() {
     assert!(node.settle() <= 4096 && !node.engine.is_blocked(ClientId(2)));
     assert_eq!((node.engine.job_count(), node.take_all("news.9997")), (2, 1));
 }
+
+#[test]
+fn a_pattern_finds_a_queue_that_a_wildcard_has_just_resumed() {
+    for wait in [Wait::Moment, Wait::No] {
+        let mut node = Node::with_queues();
+        node.set("news.*", &[(PolicyField::Pause, "out")]);
+        node.settle();
+        node.ask(fetch(1, wait));
+        node.set("news.9999*", &[(PolicyField::Pause, "none")]);
+        let visits = node.ask(fetch(1, wait));
+        assert_eq!((node.queue_len("news.9999"), visits <= 4096 || wait == Wait::No), (0, true), "{wait:?}");
+    }
+}

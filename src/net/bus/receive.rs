@@ -9,10 +9,9 @@ use super::members::Reach;
 use crate::admin::{Cut, Dropped};
 use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Message, Notice, decode};
 use crate::config::Hostname;
-use crate::engine::{Input, Via, step_notices};
+use crate::engine::{Input, Via, effort, step_notices};
 use crate::net::client::ReadEnd;
 use crate::net::log_limit::Said;
-use crate::net::nodes_file::CHANGE_COST;
 use crate::net::server::Server;
 use crate::types::{JobId, Millis, UnixMillis, tls_advice};
 
@@ -20,6 +19,8 @@ use crate::types::{JobId, Millis, UnixMillis, tls_advice};
 /// another node cause.
 const BUDGET_BYTES: usize = 256 * 1024;
 const BUDGET_MESSAGES: usize = 2048;
+/// How many messages a row of policies counts as.
+const CHANGE_COST: usize = 8;
 /// Most messages that are taken of one frame. Nodes close their batches at 64 KiB, and the shortest message takes two
 /// bytes.
 const MAX_BATCH_MESSAGES: usize = 32 * 1024;
@@ -116,7 +117,8 @@ impl Server {
                     return Stop::Gone;
                 }
             };
-            let messages = self.take_frame(slot, via, frame);
+            let before = effort(&self.engine);
+            let messages = self.take_frame(slot, via, frame) + effort(&self.engine).since(before);
             *share = share.saturating_sub(messages.max(1));
             match self.bus.links.get(slot) {
                 None => return Stop::Gone,

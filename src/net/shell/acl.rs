@@ -58,8 +58,8 @@ impl Server {
     }
 
     fn acl_set(&mut self, slot: u32, args: &Args<'_>) {
-        let mut users = self.users.clone();
-        match users.set(args.at(2), args.iter().skip(3)).and_then(|()| self.change_users(&users)) {
+        match self.change_users([args.at(2)].into_iter(), |users| users.set(args.at(2), args.iter().skip(3)))
+        {
             Ok(()) => {
                 self.reply_ok(slot);
                 tracing::info!(user = %String::from_utf8_lossy(args.at(2)), "a user was changed");
@@ -69,10 +69,9 @@ impl Server {
     }
 
     fn acl_delete(&mut self, slot: u32, args: &Args<'_>) {
-        let mut users = self.users.clone();
-        let removed = args.iter().skip(2).filter(|name| users.remove(name)).count();
-        match self.change_users(&users) {
-            Ok(()) => self.reply(slot, Value::Int(removed as i64)),
+        let names = || args.iter().skip(2);
+        match self.change_users(names(), |users| Ok(names().filter(|name| users.remove(name)).count())) {
+            Ok(removed) => self.reply(slot, Value::Int(removed as i64)),
             Err(text) => self.refuse(slot, format!("ERR {text}").as_bytes()),
         }
     }

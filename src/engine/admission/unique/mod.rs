@@ -229,21 +229,29 @@ impl Searches {
         let AddUnique { mut job, unique } = request;
         let key = KeyMark::new(job.queue, &unique.key);
         let is_plain = !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none();
-        if is_plain
-            && !self.by_key.contains_key(&key)
-            && let Some(known) = find_key(store, key).filter(|known| !known.is_prepared)
-        {
-            return self.answer_known(store, replicator, client, known.id, &unique, out);
+        let mut is_free = false;
+        if is_plain && !self.by_key.contains_key(&key) {
+            match find_key(store, key) {
+                Some(known) if !known.is_prepared => {
+                    return self.answer_known(store, replicator, client, known.id, &unique, out);
+                }
+                known => is_free = known.is_none() && store.nodes.is_alone() && !unique.is_cause,
+            }
         }
         let token = job.extras.number(TOKEN);
         if token.is_some() {
             job.extras.remove(TOKEN);
         }
-        let queue: Box<[u8]> = job.queue.into();
-        job.extras.set(KEY, &[&key.0[..], &unique.key].concat());
+        job.extras.remove(KEY);
+        job.extras.append(KEY, &[&key.0, &unique.key]);
         if let Some(window) = unique.window {
             job.extras.set(WINDOW, &window.0.to_le_bytes());
         }
+        if is_free {
+            let reply = self.add_alone(store, replicator, job, &unique, out);
+            return answer_key(client, reply, out);
+        }
+        let queue: Box<[u8]> = job.queue.into();
         let deadline = copy::replication_deadline(store, job.timeout);
         let name = unique.key.clone();
         let addition = Addition { job: job.without_queue(), unique, deadline, token };
@@ -344,19 +352,17 @@ impl Searches {
         if let SearchStage::Asking | SearchStage::Creating = search.stage {
             return;
         }
-        let (mut first_id, mut may_be_used) = (search.id, false);
-        if let Wish::Add(addition) = &asker.wish {
-            if addition.deadline <= store.rt.now && search.stage == SearchStage::GivingWay {
+        let (first_id, is_used) = match &asker.wish {
+            Wish::Add(addition)
+                if addition.deadline <= store.rt.now && search.stage == SearchStage::GivingWay =>
+            {
                 return self.refuse_front(store, key, Refusal::NotReplicated, out);
             }
-            let minute = store.rt.now.0 - store.rt.now.0 % SAME_ID;
-            let number = addition.fixed_number().unwrap_or(minute);
-            may_be_used =
-                addition.fixed_number().is_none() && self.last_restart.is_some_and(|at| at.0 >= minute);
-            let once = admit::may_come_once(store, &search.queue, &addition.job);
-            first_id = JobId::with_key(&search.queue, &search.key, number, !once);
-        }
-        let is_used = may_be_used || store.is_id_used(&first_id);
+            Wish::Add(addition) => {
+                self.first_id(store, &search.queue, &search.key, &addition.job, addition.fixed_number())
+            }
+            Wish::Show | Wish::Cancel => (search.id, store.is_id_used(&search.id)),
+        };
         self.last_question += 1;
         let question = self.last_question;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
@@ -368,6 +374,26 @@ impl Searches {
             Some(known) => self.key_is_known(store, replicator, key, known, None, out),
             None => self.ask_on(store, replicator, key, out),
         }
+    }
+
+    /// The ID that every node would give a job with this key now, and whether this node must take it as used.
+    fn first_id(
+        &self,
+        store: &Store,
+        queue: &[u8],
+        key: &[u8],
+        job: &AddJob<'_>,
+        fixed_number: Option<u64>,
+    ) -> (JobId, bool) {
+        let minute = store.rt.now.0 - store.rt.now.0 % SAME_ID;
+        let may_be_used = fixed_number.is_none() && self.last_restart.is_some_and(|at| at.0 >= minute);
+        let id = JobId::with_key(
+            queue,
+            key,
+            fixed_number.unwrap_or(minute),
+            !admit::may_come_once(store, queue, job),
+        );
+        (id, may_be_used || store.is_id_used(&id))
     }
 
     pub(crate) fn admission_hears(&mut self, store: &Store, event: &Lifecycle) {

@@ -5,14 +5,14 @@ use rand::Rng as _;
 use super::{Addition, Asker, Known, Search, SearchStage, Searches, Wish, find_key, show};
 use crate::bus::KeyStage;
 use crate::engine::admission::add;
-use crate::engine::admission::admit::Spec;
+use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, OnceAdded, Unique};
-use crate::engine::replication::Replicator;
 use crate::engine::replication::pending::Then;
+use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -187,13 +187,7 @@ impl Searches {
         let AddJob { replicate, ttl, retry, delay, at, maxlen, replication, .. } = addition.job;
         let queue = search.queue.clone();
         search.stage = SearchStage::Creating;
-        let id = if needs_new_id {
-            // By chance, since a key may get many jobs in one millisecond. No minute begins with an odd number.
-            let number = store.rt.ids.next_u64() | 1;
-            JobId::with_key(&queue, &search.key, number, search.id.is_at_least_once())
-        } else {
-            search.id
-        };
+        let id = if needs_new_id { other_id(store, &queue, &search.key, search.id) } else { search.id };
         search.id = id;
         if store.remembers(&id) {
             return self.key_refused(store, key, Refusal::NotReplicated, out);
@@ -221,6 +215,30 @@ impl Searches {
         );
     }
 
+    /// Adds a job whose key is free on a node without peers. It waits for nobody, and so needs no search.
+    pub(super) fn add_alone(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        job: AddJob<'_>,
+        unique: &Unique,
+        out: &mut Effects,
+    ) -> Reply {
+        let id = match self.first_id(store, job.queue, &unique.key, &job, None) {
+            (id, true) => other_id(store, job.queue, &unique.key, id),
+            (id, false) => id,
+        };
+        match admit::admit(store, replicator, Spec { id: Some(id), ..Spec::of(job) }, Origin::Client) {
+            Ok(draft) => {
+                debug_assert!(!create::needs_others(store, &draft), "admission refuses what needs a peer");
+                replicator.create(store, draft, Then::Nothing, out);
+                self.totals.added += 1;
+                key_reply(unique, id, true)
+            }
+            Err(why) => Reply::Refused(why),
+        }
+    }
+
     /// The job exists that was made for a key.
     pub(crate) fn key_has_job(
         &mut self,
@@ -240,11 +258,7 @@ impl Searches {
 
         if let Wish::Add(addition) = wish {
             once_added(store, replicator, &addition.unique, id, out);
-            let reply = match addition.unique.with_state {
-                true => Reply::JobWithKey { id, is_new: true },
-                false => Reply::JobId(id),
-            };
-            answer_key(client, reply, out);
+            answer_key(client, key_reply(&addition.unique, id, true), out);
         }
 
         if let Some(old) = replaced {
@@ -301,12 +315,18 @@ impl Searches {
         store.hold_replies(Hold::Policy);
         self.totals.found += 1;
         once_added(store, replicator, unique, id, out);
-        let reply = match unique.with_state {
-            true => Reply::JobWithKey { id, is_new: false },
-            false => Reply::JobId(id),
-        };
-        answer_key(client, reply, out);
+        answer_key(client, key_reply(unique, id, false), out);
     }
+}
+
+fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
+    if unique.with_state { Reply::JobWithKey { id, is_new } } else { Reply::JobId(id) }
+}
+
+/// An ID in place of one that is used. It is random, since a key may get many jobs in one millisecond.
+fn other_id(store: &mut Store, queue: &[u8], key: &[u8], used: JobId) -> JobId {
+    // No minute begins with an odd number.
+    JobId::with_key(queue, key, store.rt.ids.next_u64() | 1, used.is_at_least_once())
 }
 
 /// Whether THEN may add its job: the job before it was not cancelled, and no other worker has got it. A request that is

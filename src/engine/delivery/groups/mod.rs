@@ -72,7 +72,7 @@ impl Delivery {
 
     /// Jobs of groups have come or ended in this step: other jobs may be next now.
     pub(crate) fn follow_groups(&mut self, store: &mut Store, out: &mut Effects) {
-        for group in store.jobs.groups_mut().take_changed() {
+        while let Some(group) = store.jobs.groups_mut().pop_changed() {
             self.tell_the_refused(store, group, out);
             if store.jobs.groups().has_members(group)
                 && let Some(queue) = store.queues.queue_mut(group.queue)

@@ -193,7 +193,11 @@ fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
     task.next_job_at = task.next_job_at.max(now.saturating_sub(2 * TICK.0 * NANOS_PER_MS));
     task.next_at = store.rt.now + ASK_EVERY;
     task.in_transit.retain(|id| is_replicating(store, id));
+    let began = store.rt.effort;
     for _ in 0..LARGEST_BATCH {
+        if store.rt.effort.is_spent_since(began) {
+            break;
+        }
         if is_collecting(store, task, out) {
             return;
         }

@@ -257,8 +257,9 @@ fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: 
     let &RetainedRange { ref queue, from, to, count, ref filter } = range;
     let policy = store.policy_by_name(store.queues.find(queue), queue);
     let (mut jobs, mut bytes, mut last) = (Vec::new(), 0, from);
-    for (examined, id) in store.outcomes.kept.range(queue, from, to).enumerate() {
-        let Some(extras) = store.outcomes.get(&id).map(|outcome| &outcome.extras) else { continue };
+    let outcomes = store.outcomes.get_each(store.outcomes.kept.range(queue, from, to));
+    for (examined, (id, outcome)) in outcomes.enumerate() {
+        let extras = &outcome.extras;
         let Some((kept, job)) = extras.get(KEPT).and_then(|kept| Some((kept, KeptJob::read(kept)?))) else {
             continue;
         };

@@ -10,10 +10,12 @@ use super::read::{KeptRows, Page, Reader, Readings};
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
+use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::{ReadKept, ReplayJobs};
 use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Unique};
 use crate::engine::replication::Replicator;
+use crate::engine::runtime::effort::Effort;
 use crate::engine::store::Store;
 use crate::engine::store::retained::AGAIN;
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
@@ -218,11 +220,13 @@ impl Replays {
         let next = self.tasks.iter_mut().min_by_key(|task| due(task));
         let Some(task) = next.filter(|task| due(task) <= store.rt.now) else { return };
         task.stage = Stage::Reading;
+        // Each job for a topic becomes one for each binding.
+        let bindings = store.queues.policies.binding_bytes(&task.into) / Binding::bytes_for(b"");
         let request = ReadKept {
             queue: &task.queue,
             from: task.from,
             to: task.to,
-            count: PAGE,
+            count: PAGE.min((Effort::BUDGET / bindings.max(1)).max(1) as u32),
             filter: task.filter.clone(),
         };
         if let Some(page) = readings.read_page(store, Reader::Replay(task.number), &request, out) {

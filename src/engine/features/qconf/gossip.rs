@@ -7,14 +7,14 @@
 //!
 //! Nodes that do not know such messages are told of pauses of single queues with PAUSE, as by RC1.
 
+use super::transfers::Transfers;
 use crate::bus::{Features, Message};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::policy::binding::BIND;
 use crate::engine::runtime::event::Event;
 use crate::engine::store::Store;
-use crate::engine::store::policy::ROWS;
 use crate::engine::store::policy::map::{PARTS, is_of_schedule};
-use crate::types::{NodeIndex, NodeSet, PolicyRow};
+use crate::types::{NodeIndex, PolicyRow};
 
 /// A node has answered: tells it what this one knows. Says nothing if it knows nothing.
 pub(crate) fn compare_policies(store: &mut Store, node: NodeIndex, out: &mut Effects) {
@@ -35,7 +35,13 @@ pub(crate) fn ask_for_policies(store: &mut Store, node: NodeIndex, out: &mut Eff
 }
 
 /// POLICYDIGESTS: another node tells what it knows, in one number or in one for each part.
-pub(crate) fn policy_digests(store: &mut Store, sender: NodeIndex, theirs: &[u64], out: &mut Effects) {
+pub(crate) fn policy_digests(
+    store: &mut Store,
+    transfers: &mut Transfers,
+    sender: NodeIndex,
+    theirs: &[u64],
+    out: &mut Effects,
+) {
     let ours = own_digests(store);
     if let [all] = theirs {
         if *all != sum(&ours) {
@@ -46,11 +52,7 @@ pub(crate) fn policy_digests(store: &mut Store, sender: NodeIndex, theirs: &[u64
     // Another version may divide its map otherwise; then it gets everything.
     let theirs = theirs.try_into().unwrap_or(ours.map(|digest| !digest));
     let differs = std::array::from_fn(|part| ours[part] != theirs[part]);
-    let mut rows = store.queues.policies.differing_rows(differs);
-    rows.extend(store.users.shared().into_iter().flat_map(|users| users.differing_rows(differs)));
-    for rows in rows.chunks(ROWS) {
-        store.nodes.send_all(NodeSet::only(sender), &Message::Policies { rows: rows.to_vec() }, out);
-    }
+    transfers.begin(store, sender, differs, out);
 }
 
 /// What this node knows of queues and may tell of users, in one number for each part.

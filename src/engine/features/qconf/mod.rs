@@ -1,6 +1,7 @@
 //! QCONF and PAUSE: the commands that read and change queue policies.
 
 pub(crate) mod gossip;
+pub(crate) mod transfers;
 
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::PolicyField;
@@ -38,12 +39,12 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             )
         }
         QConf::List => {
-            let rows = store.queues.policies.rows().into_iter();
+            let rows = store.queues.policies.rows();
             let rows = rows.filter(|row| {
-                row.stamp.is_some() && !is_of_schedule(&row.field) && !row.field.starts_with(BIND)
+                row.stamp.is_some() && !is_of_schedule(row.field) && !row.field.starts_with(BIND)
             });
             let rows = rows.filter_map(|row| {
-                Some(vec![row.queue.into_vec(), row.field.into_vec(), row.value?.into_vec()])
+                Some(vec![row.queue.into_owned(), row.field.to_vec(), row.value?.to_vec()])
             });
             Reply::Words(rows.collect())
         }

@@ -13,6 +13,7 @@
 //! binding, it hands each such job off to the same queue, and the successor fans out.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use crate::engine::admission::admit::{self, Spec};
@@ -39,6 +40,12 @@ use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, Span32, 
 const MOST_AT_ONCE: usize = 200;
 /// After what time the pass is repeated if it has met jobs that it could not hand off yet.
 const LOOK_AGAIN: Millis = Millis(1000);
+
+/// How many bound queues of a large topic are looked up together.
+const PREFETCHED: usize = 32;
+
+/// The ID of a bound job, its queue, and the text of its retry time.
+type Target<'a> = (JobId, &'a [u8], &'a [u8]);
 
 /// The pass that looks for jobs which missed a binding.
 #[derive(Debug, Default)]
@@ -124,7 +131,9 @@ pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: Job
 #[inline(never)]
 pub(crate) fn replicate_fan_out(store: &mut Store, replicator: &Replicator, id: &JobId) {
     let Some(index) = store.jobs.find(id) else { return };
-    for job in make_bound_jobs(store, replicator, index) {
+    let jobs = make_bound_jobs(store, replicator, index);
+    store.rt.effort.add_jobs(jobs.len());
+    for job in jobs {
         store.jobs[job].flags.insert(JobFlags::ANNOUNCED);
         store.set_due(job, Due::Copied(Millis(0)));
     }
@@ -146,16 +155,23 @@ fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) 
     };
     let (confirmed, left) = (job.replicas.confirmed(), job.expires_at.since(store.rt.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();
-    let mut jobs = Vec::new();
-    for (queue, retry) in Pairs::new(&targets) {
-        let id = parent.derive(Derivation::Topic, queue);
+    let (mut jobs, mut last_retry) = (Vec::new(), (&b""[..], None));
+    let with_id = |(queue, retry)| (parent.derive(Derivation::Topic, queue), queue, retry);
+    let targets: Vec<Target<'_>> = Pairs::new(&targets).map(with_id).collect();
+    for (number, &(id, queue, retry)) in targets.iter().enumerate() {
+        if number % PREFETCHED == 0 && targets.len() > 8 * PREFETCHED {
+            prefetch(store, &targets[number..targets.len().min(number + PREFETCHED)]);
+        }
         if store.remembers(&id) {
             continue;
         }
         let ttl = ttls.get(queue).and_then(|ttl| span(ttl)).map_or(left, Span32::millis);
+        if last_retry.0 != retry {
+            last_retry = (retry, span(retry));
+        }
         let job = AddJob {
             ttl: Some(ttl),
-            retry: span(retry),
+            retry: last_retry.1,
             ..AddJob::plain(queue, BodyArg::Kept(body.clone()), extras.clone())
         };
         let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(job) };
@@ -171,6 +187,15 @@ fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) 
         jobs.push(child);
     }
     jobs
+}
+
+/// Looks up what making these jobs needs. In short loops, the cache misses of the lookups overlap.
+fn prefetch(store: &Store, targets: &[Target<'_>]) {
+    let queues: Vec<_> = targets.iter().filter_map(|(_, queue, _)| store.queues.find(queue)).collect();
+    black_box(
+        queues.iter().filter_map(|id| store.queues.queue(*id)).filter(|queue| queue.is_empty()).count(),
+    );
+    black_box(targets.iter().filter_map(|(id, ..)| store.jobs.find(id)).count());
 }
 
 /// Whether the job was added to its queue when that was a topic already, at a node that did not know.

@@ -8,7 +8,8 @@ use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::store::Store;
-use crate::types::Filter;
+use crate::types::policy::RowRef;
+use crate::types::{Filter, PolicyRow};
 
 /// The longest name of a bound queue.
 const MAX_QUEUE_NAME: usize = 16 * 1024;
@@ -35,14 +36,16 @@ pub(crate) fn topic(store: &mut Store, request: TopicRequest<'_>, out: &mut Effe
         }
         TopicRequest::List { topic } => {
             let policies = &store.queues.policies;
-            let rows = topic.map_or_else(|| policies.rows(), |topic| policies.rows_of(topic)).into_iter();
-            Reply::Words(
-                rows.filter_map(|row| {
-                    let queue = row.field.strip_prefix(BIND)?.to_vec();
-                    Some(vec![row.queue.to_vec(), queue, row.value?.into_vec()])
-                })
-                .collect(),
-            )
+            let words = |row: RowRef<'_>| {
+                let queue = row.field.strip_prefix(BIND)?;
+                Some(vec![row.queue.to_vec(), queue.to_vec(), row.value?.to_vec()])
+            };
+            Reply::Words(match topic {
+                Some(topic) => {
+                    policies.rows_of(topic).iter().map(PolicyRow::borrowed).filter_map(words).collect()
+                }
+                None => policies.rows().filter_map(words).collect(),
+            })
         }
     }
 }

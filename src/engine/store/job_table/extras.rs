@@ -16,9 +16,10 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::key_index::mark_of;
 use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::engine::store::slot_map::SlotMap;
+use crate::engine::store::tag_set::TagSet;
 use crate::types::extras::{
-    BACKOFF, COMMITTED, DEAD_LETTER, FIRST_DELAY, KEEP, KEY, MAX_DELIVERIES, PLACE, PREPARED, PRIORITY,
-    STAYS, TARGET_TTLS, TARGETS, TIMEOUTS,
+    BACKOFF, COMMITTED, DEAD_LETTER, FIRST_DELAY, GROUP, KEEP, KEY, MAX_DELIVERIES, PLACE, PREPARED,
+    PRIORITY, STAYS, TARGET_TTLS, TARGETS, TIMEOUTS, Tag,
 };
 use crate::types::{Extras, KeyMark};
 
@@ -55,33 +56,22 @@ impl Hashed for Keyed {
     }
 }
 
-/// What the table must know of a list, read in one pass.
-#[derive(Default)]
-struct Summary {
-    key: Option<KeyMark>,
-    has_place: bool,
-    is_dead_letter: bool,
-    /// Other jobs are unlikely to have the same list.
-    is_individual: bool,
-}
-
-impl Summary {
-    fn of(extras: &Extras<'_>) -> Summary {
-        let mut summary = Summary::default();
-        for (tag, _) in extras.iter() {
-            match tag {
-                PRIORITY | KEEP | MAX_DELIVERIES | BACKOFF | TIMEOUTS | TARGETS | TARGET_TTLS | STAYS
-                | PREPARED | COMMITTED | FIRST_DELAY => continue,
-                KEY => summary.key = mark_of(extras),
-                PLACE => summary.has_place = true,
-                DEAD_LETTER => summary.is_dead_letter = true,
-                _ => {}
-            }
-            summary.is_individual = true;
-        }
-        summary
-    }
-}
+/// The tags whose values many jobs have alike.
+const COMMON: TagSet = TagSet::new(&[
+    PRIORITY,
+    KEEP,
+    MAX_DELIVERIES,
+    BACKOFF,
+    TIMEOUTS,
+    TARGETS,
+    TARGET_TTLS,
+    STAYS,
+    PREPARED,
+    COMMITTED,
+    FIRST_DELAY,
+]);
+/// The tags by which a job is indexed or counted.
+const INDEXED: [Tag; 4] = [GROUP, PLACE, KEY, DEAD_LETTER];
 
 impl ExtrasTable {
     pub(super) fn new(hasher: FixedState) -> ExtrasTable {
@@ -111,33 +101,62 @@ impl ExtrasTable {
     /// Replaces what the job has. Its reservation ends with its last extra.
     #[inline(never)]
     pub(super) fn set(&mut self, job: &mut Job, index: JobIndex, extras: Extras<'static>) {
-        let old = self.at(index);
-        let (before, after) = (Summary::of(old), Summary::of(&extras));
-        if before.has_place || after.has_place {
-            let (old, new) = (self.groups.member(job, index, old), self.groups.member(job, index, &extras));
-            self.groups.replace(old, new);
+        let before = TagSet::of(if job.has_extras() { self.at(index) } else { &Extras::NONE });
+        let after = TagSet::of(&extras);
+        if before.has_any(&INDEXED) || after.has_any(&INDEXED) {
+            self.update_indexes(job, index, &extras, (before, after));
         }
-        if before.key != after.key {
-            if let Some(hash) = before.key.map(|key| self.hash(key)) {
-                self.keys.remove(hash, |keyed| keyed.job == index);
-            }
-            if let Some(hash) = after.key.map(|key| self.hash(key)) {
-                self.keys.insert(Keyed { hash, job: index });
-            }
-        }
-        self.dead_letters += usize::from(after.is_dead_letter);
-        self.dead_letters -= usize::from(before.is_dead_letter);
         if job.has_extras() {
             self.remove_list(index);
         }
-        if extras.is_empty() {
-            job.flags.remove(JobFlags::EXTRAS);
-            self.reserve(index, 0);
-        } else {
+        if !extras.is_empty() {
             job.flags.insert(JobFlags::EXTRAS);
-            self.insert_list(index, extras, after.is_individual);
-            self.sum_up();
+            self.insert_list(index, extras, !after.is_within(COMMON));
+        } else {
+            job.flags.remove(JobFlags::EXTRAS);
+            if self.reserved > 0 {
+                return self.reserve(index, 0);
+            }
         }
+        self.sum_up();
+    }
+
+    /// Gives one extra a value. A job with a list of its own mostly stays where it is in the indexes.
+    pub(super) fn set_one(&mut self, job: &mut Job, index: JobIndex, tag: Tag, value: &[u8]) {
+        let extras = self.at(index).with(tag, value);
+        let Some(own) = self.own.get_mut(index).filter(|_| !INDEXED.contains(&tag)) else {
+            return self.set(job, index, extras);
+        };
+        self.own_bytes = self.own_bytes + block_bytes(extras.bytes().len()) - block_bytes(own.bytes().len());
+        *own = extras;
+        self.sum_up();
+    }
+
+    #[inline(never)]
+    fn update_indexes(
+        &mut self,
+        job: &Job,
+        index: JobIndex,
+        new: &Extras<'_>,
+        (before, after): (TagSet, TagSet),
+    ) {
+        let describe = |extras: &Extras<'_>, tags: TagSet| {
+            let member = if tags.has(PLACE) { self.groups.member(job, index, extras) } else { None };
+            (member, if tags.has(KEY) { mark_of(extras) } else { None })
+        };
+        let ((old_member, old_key), (new_member, new_key)) =
+            (describe(self.at(index), before), describe(new, after));
+        self.groups.replace(old_member, new_member);
+        if old_key != new_key {
+            if let Some(hash) = old_key.map(|key| self.hash(key)) {
+                self.keys.remove(hash, |keyed| keyed.job == index);
+            }
+            if let Some(hash) = new_key.map(|key| self.hash(key)) {
+                self.keys.insert(Keyed { hash, job: index });
+            }
+        }
+        self.dead_letters += usize::from(after.has(DEAD_LETTER));
+        self.dead_letters -= usize::from(before.has(DEAD_LETTER));
     }
 
     fn insert_list(&mut self, index: JobIndex, extras: Extras<'static>, is_individual: bool) {

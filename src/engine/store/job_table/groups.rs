@@ -2,7 +2,7 @@
 //!
 //! A job is in this index until it ends, whether it waits here, a worker has it, or another node has queued it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
@@ -86,8 +86,10 @@ pub(crate) struct GroupIndex {
     bytes: usize,
     /// The members that this node has let go to workers, now or earlier.
     begun: BTreeSet<Member>,
+    /// The highest place that any of them has had.
+    last_begun: u64,
     /// Groups that have lost a member, or got one that is not their last.
-    changed: Vec<GroupId>,
+    changed: VecDeque<GroupId>,
     /// The members that stand in for jobs which a job for a topic will become, by that job.
     placeholders: BTreeMap<JobIndex, Vec<Member>>,
     last_place: u64,
@@ -100,7 +102,8 @@ impl GroupIndex {
             groups: ShardedTable::default(),
             bytes: 0,
             begun: BTreeSet::new(),
-            changed: Vec::new(),
+            last_begun: 0,
+            changed: VecDeque::new(),
             placeholders: BTreeMap::new(),
             last_place: 0,
         }
@@ -146,7 +149,7 @@ impl GroupIndex {
             Some(group) => {
                 self.bytes += MEMBER_BYTES;
                 if !group.members.insert(new.position()) {
-                    self.changed.push(id);
+                    self.changed.push_back(id);
                 }
             }
             None => {
@@ -167,7 +170,7 @@ impl GroupIndex {
             self.bytes -= table_entry_bytes::<Group>();
             self.groups.remove(id.hash(), |group| group.id == id);
         }
-        self.changed.push(id);
+        self.changed.push_back(id);
     }
 
     fn members(&self, id: GroupId) -> Option<&MemberSet> {
@@ -195,6 +198,11 @@ impl GroupIndex {
         self.placeholders.values().flatten().copied()
     }
 
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.groups.len() == 0
+    }
+
     /// The highest place that this node has seen.
     pub(crate) fn last_place(&self) -> u64 {
         self.last_place
@@ -213,14 +221,18 @@ impl GroupIndex {
 
     /// The jobs of the same group, from a position on, that this node has let go to workers.
     pub(crate) fn begun_from(&self, position: Member) -> impl Iterator<Item = JobIndex> {
-        self.begun
-            .range(position..)
+        // Jobs mostly begin in the order of their places, and then the tree is not searched.
+        let later = (position.place <= self.last_begun).then(|| self.begun.range(position..));
+        later
+            .into_iter()
+            .flatten()
             .take_while(move |member| member.group == position.group)
             .map(|member| member.job)
     }
 
     /// A worker of this node may get the job.
     pub(crate) fn begin(&mut self, member: Member) {
+        self.last_begun = self.last_begun.max(member.place);
         self.begun.insert(member);
     }
 
@@ -229,9 +241,16 @@ impl GroupIndex {
         !self.changed.is_empty()
     }
 
-    /// The groups that have changed since the last call, in the order of their changes.
-    pub(crate) fn take_changed(&mut self) -> Vec<GroupId> {
-        std::mem::take(&mut self.changed)
+    pub(crate) fn forget_changes(&mut self) {
+        self.changed = VecDeque::new();
+    }
+
+    /// The next group that has changed, in the order of the changes.
+    pub(crate) fn pop_changed(&mut self) -> Option<GroupId> {
+        if self.changed.is_empty() {
+            self.changed.shrink_to(1024);
+        }
+        self.changed.pop_front()
     }
 
     #[inline]

@@ -13,7 +13,8 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::replica_set::ReplicaSet;
-use crate::types::extras::SPILLED;
+use crate::engine::store::tag_set::TagSet;
+use crate::types::extras::{GROUP, KEEP, PLACE, PREPARED, SPILLED, TARGETS, WINDOW};
 use crate::types::{Ctime, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 
 /// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
@@ -78,16 +79,26 @@ impl Store {
             None => self.jobs.insert(job),
         };
         if !draft.extras.is_empty() {
-            self.jobs[index].phase = Phase::at_rest(&draft.extras);
-            self.jobs.set_extras(index, draft.extras);
-            if self.nodes.is_alone() && self.lacks_place(index) {
-                self.give_place(index);
-            }
-            self.hold_group_places(index);
-            self.reserve_memory_for(index);
+            self.give_first_extras(index, draft.extras);
         }
         self.account_for(index);
         index
+    }
+
+    #[inline(never)]
+    fn give_first_extras(&mut self, index: JobIndex, mut extras: Extras<'static>) {
+        let tags = TagSet::of(&extras);
+        if tags.has_any(&[PREPARED, TARGETS]) {
+            self.jobs[index].phase = Phase::at_rest(&extras);
+        }
+        if tags.has(GROUP) && !tags.has(PLACE) && self.nodes.is_alone() {
+            extras.append(PLACE, &[&self.next_group_number().to_le_bytes()]);
+        }
+        self.jobs.set_extras(index, extras);
+        if tags.has_any(&[KEEP, WINDOW, TARGETS]) {
+            self.hold_group_places(index);
+            self.reserve_memory_for(index);
+        }
     }
 
     /// A job that is new in the table waits for its copies, and is not delivered before it has them.

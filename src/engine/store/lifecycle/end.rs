@@ -136,7 +136,7 @@ impl Store {
     /// A job ends or leaves. If it is prepared or for a topic, what it holds up can go on.
     #[inline]
     pub(super) fn release_parked(&mut self, index: JobIndex) {
-        if self.jobs[index].has_extras() {
+        if self.jobs[index].has_extras() && !self.jobs.groups().is_empty() {
             self.release_group_places(index);
         }
     }

@@ -28,7 +28,7 @@ use crate::engine::api::effect::Effects;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::Millis;
-use crate::types::extras::{COMMITTED, PREPARED};
+use crate::types::extras::{COMMITTED, PREPARED, Pairs, TARGETS};
 use due::Due;
 
 impl Store {
@@ -174,6 +174,8 @@ impl Store {
         let job = &self.jobs[index];
         let is_taken_over = matches!(job.phase, Phase::Prepared | Phase::AwaitingFanOut);
         if is_taken_over {
+            let targets = self.jobs.extras_at(index).get(TARGETS).filter(|_| job.phase != Phase::Prepared);
+            self.rt.effort.add_jobs(Pairs::new(targets.unwrap_or_default()).count());
             self.emit(Event::ParkedJobDue(job.id));
         }
         is_taken_over

@@ -56,31 +56,37 @@ impl Store {
         if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
             return Ok(());
         }
-        let each = self.fan_out_bytes(extras, added.bytes as usize / jobs.max(1)) + Job::FIXED_BYTES;
-        let needed = jobs * (each + inherited_bytes(extras)) + added.bytes as usize;
-        if self.used_memory() + needed as u64 > self.hard_limit() {
-            Err(Refusal::OutOfMemory)
-        } else {
+        let body = added.bytes as usize / jobs.max(1);
+        let fits = |fan_out: usize| {
+            let needed = jobs * (fan_out + Job::FIXED_BYTES + inherited_bytes(extras)) + added.bytes as usize;
+            self.used_memory() + needed as u64 <= self.hard_limit()
+        };
+        // The upper bound needs no look at the bound queues.
+        if fits(fan_out_bytes(extras, body, |_| Some(true))) || fits(self.fan_out_bytes(extras, body)) {
             Ok(())
+        } else {
+            Err(Refusal::OutOfMemory)
         }
     }
 
     /// Bytes of the jobs that a job with these extras and this length of body becomes in its bound queues.
     fn fan_out_bytes(&self, extras: &Extras<'_>, body: usize) -> usize {
-        let copied = if body < SHARED_FROM { block_bytes(body) } else { 0 };
-        let each = Job::FIXED_BYTES + copied + inherited_bytes(extras);
         let is_kept = extras.get(KEEP).is_some();
-        let of_queue = |(queue, _)| {
+        fan_out_bytes(extras, body, |queue| {
             let policy = self.policy_by_name(self.queues.find(queue), queue);
-            match is_kept || !policy.keep.is_zero() {
-                true => {
-                    each + growth_at_end(queue, extras, policy.keep_body.then_some(body - copied.min(body)))
-                }
-                false => each,
-            }
-        };
-        Pairs::new(extras.get(TARGETS).unwrap_or_default()).map(of_queue).sum()
+            (is_kept || !policy.keep.is_zero()).then_some(policy.keep_body)
+        })
     }
+}
+
+/// The same, where `keeps_body` tells for a queue whose jobs leave outcomes whether those have the body.
+fn fan_out_bytes(extras: &Extras<'_>, body: usize, keeps_body: impl Fn(&[u8]) -> Option<bool>) -> usize {
+    let copied = if body < SHARED_FROM { block_bytes(body) } else { 0 };
+    let (each, shared) = (Job::FIXED_BYTES + copied + inherited_bytes(extras), body - copied.min(body));
+    let of_queue = |(queue, _)| {
+        each + keeps_body(queue).map_or(0, |keeps| growth_at_end(queue, extras, keeps.then_some(shared)))
+    };
+    Pairs::new(extras.get(TARGETS).unwrap_or_default()).map(of_queue).sum()
 }
 
 /// Bytes of the extras that each job of a batch or a fan-out has for itself.

@@ -5,8 +5,9 @@
 //! leaves other outcomes alone.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use super::Outcome;
+use super::{Key, Outcome};
 use crate::engine::api::policy::Policy;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -20,8 +21,11 @@ const AT_ONCE: usize = 1000;
 /// The pass over the outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Purging {
-    /// The place of the next outcome, while the pass runs.
-    cursor: Option<u64>,
+    /// The end of the last outcome that was looked at, while the pass runs. In the order of their ends, outcomes lie next to each
+    /// other in the indexes and in memory.
+    cursor: Option<Bound<(UnixMillis, Key)>>,
+    /// How many outcomes were added since the last piece. The next one is longer by as many, so that the pass catches up.
+    added: usize,
     /// Another purge came meanwhile. Starting over at once would never reach the end if purges are frequent.
     is_repeated: bool,
 }
@@ -29,6 +33,10 @@ pub(super) struct Purging {
 impl Purging {
     pub(super) fn is_running(&self) -> bool {
         self.cursor.is_some()
+    }
+
+    pub(super) fn count_added(&mut self) {
+        self.added += usize::from(self.is_running());
     }
 }
 
@@ -52,16 +60,23 @@ impl Store {
     fn begin_purging_outcomes(&mut self) {
         let purging = &mut self.outcomes.purging;
         purging.is_repeated = purging.is_running();
-        purging.cursor.get_or_insert(0);
+        purging.cursor.get_or_insert(Bound::Unbounded);
         self.rt.work_by(self.rt.now);
     }
 
     pub(crate) fn go_on_purging_outcomes(&mut self) {
         let Some(cursor) = self.outcomes.purging.cursor else { return };
         let mut policies: BTreeMap<&[u8], QueuePolicy> = BTreeMap::new();
-        let mut outcomes = self.outcomes.from(cursor);
+        let count = AT_ONCE + self.outcomes.purging.added;
+        let trees = [&self.outcomes.ends, &self.outcomes.result_ends];
+        let mut ends: Vec<_> = trees
+            .into_iter()
+            .flat_map(|ends| ends.range((cursor, Bound::Unbounded)).take(count).copied())
+            .collect();
+        ends.sort();
+        ends.truncate(count);
         let mut purged = Vec::new();
-        for (_, id, outcome) in outcomes.by_ref().take(AT_ONCE) {
+        for (id, outcome) in self.outcomes.get_each(ends.iter().map(|(_, (_, id))| *id)) {
             let Some(queue) = queue_of(&outcome.extras) else { continue };
             let policy =
                 policies.entry(queue).or_insert_with(|| self.policy_by_name(self.queues.find(queue), queue));
@@ -69,11 +84,12 @@ impl Store {
                 purged.push(id);
             }
         }
-        let next = outcomes.next().and_then(|(place, ..)| Some(place.max(cursor.checked_add(1)?)));
-        drop(outcomes);
+        let next = ends.get(count - 1).copied().map(Bound::Excluded);
         let purging = &mut self.outcomes.purging;
-        purging.cursor = next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(0));
+        purging.cursor =
+            next.or_else(|| std::mem::take(&mut purging.is_repeated).then_some(Bound::Unbounded));
         purged.into_iter().for_each(|id| self.purge_outcome(id));
+        self.outcomes.purging.added = 0;
     }
 
     /// Applies the purges to an outcome that a peer has handed over.

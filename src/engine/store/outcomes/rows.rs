@@ -44,6 +44,19 @@ impl Rows {
         self.0.find(hash_of(place_of(id)), |row| row.0 == *id).map(|row| &row.1)
     }
 
+    /// The rows of those of these IDs that have one. They are looked up in batches, whose cache misses overlap.
+    pub(super) fn get_each(
+        &self,
+        mut ids: impl Iterator<Item = JobId>,
+    ) -> impl Iterator<Item = (JobId, &Outcome)> {
+        let batches = iter::from_fn(move || {
+            let ids: Vec<JobId> = ids.by_ref().take(32).collect();
+            let rows: Vec<_> = ids.iter().filter_map(|id| Some((*id, self.get(id)?))).collect();
+            (!ids.is_empty()).then_some(rows)
+        });
+        batches.flatten()
+    }
+
     /// There is no row with this ID yet.
     pub(super) fn insert(&mut self, id: JobId, outcome: Outcome) {
         self.0.insert(Row(id, outcome));

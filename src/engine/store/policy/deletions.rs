@@ -1,6 +1,6 @@
 //! Drops tombstones early when there are many, once every member has stored them.
 //!
-//! A node with too many proposes the older half: it stores its map, and sends the time and a digest of those tombstones to all
+//! A node with too many proposes the oldest: it stores its map, and sends the time and a digest of those tombstones to all
 //! members. A member with the same digest stores its map and sends the same to all. A node drops the tombstones when it has heard
 //! every member. By then no member has a value that they deleted, on its disk or on its link to this node.
 //!
@@ -58,7 +58,7 @@ impl Store {
         if !self.can_all_confirm() {
             return;
         }
-        let Some(until) = self.queues.policies.median_deletion() else { return };
+        let Some(until) = self.queues.policies.next_deletions() else { return };
         if self.nodes.is_alone() {
             return self.queues.policies.drop_deletions(until);
         }
@@ -98,12 +98,18 @@ impl Store {
             self.collection.proposals.retain(|(later, _), _| *later > until);
             self.collection.propose_at = self.rt.now;
             self.collection.dropped = (until, self.rt.now + SETTLING);
+            // A member that has dropped them earlier may have proposed the next ones already.
+            let matches =
+                |(until, digest): &Proposal| self.queues.policies.digest_of_deletions(*until) == *digest;
+            if let Some(next) = self.collection.proposals.keys().copied().find(matches) {
+                self.confirm_deletions(next, out);
+            }
         }
     }
 
     fn send_confirmation(&mut self, proposal: Proposal, out: &mut Effects) {
         // The shell sends no confirmation if this fails.
-        self.nodes.must_be_saved();
+        self.storing_policies.not_later_than(UnixMillis(0));
         self.save_changed_nodes(out);
         let message = Extension::DeletionsStored { until: proposal.0, digest: proposal.1 };
         self.send_extension(self.nodes.members(), JobId::from_bytes([0; 24]), &message, out);

@@ -3,9 +3,12 @@
 //! Of two values for the same name and field the later wins, wherever it was set, so nodes that have exchanged all rows have the
 //! same map. A deleted value leaves a tombstone, which wins over the value at a node that was away.
 
+mod bindings;
 mod entry;
 mod resolve;
 mod space;
+mod tombstones;
+mod walk;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +17,14 @@ use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::is_of_purge;
 use crate::engine::api::policy::{Policy, PolicyField};
 use crate::engine::api::request::PauseState;
+use crate::types::policy::RowRef;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
 use entry::{Entry, Register};
 pub(crate) use resolve::{QueuePolicy, Source};
 use space::Space;
 pub(crate) use space::VALUE_BYTES;
+use tombstones::{Tombstone, Tombstones};
+pub(crate) use walk::Cursor;
 
 /// The fields of a schedule: its definition, its state, and its last run. No field of a queue begins like them.
 pub(crate) const SCHEDULE_FIELDS: [&[u8]; 3] = [b"cron", b"cron-state", b"cron-run"];
@@ -29,6 +35,8 @@ pub(crate) const PARTS: usize = 32;
 const PAUSE: &[u8] = PolicyField::Pause.name().as_bytes();
 
 type Name = Box<[u8]>;
+/// Entries, and what makes the name of one from its key.
+type Table<'a> = (&'a BTreeMap<Name, Entry>, fn(&[u8]) -> Cow<'_, [u8]>);
 
 /// All policies, bindings, purges and schedules.
 #[derive(Debug, Default)]
@@ -46,6 +54,7 @@ pub(crate) struct PolicyMap {
     /// The latest time that was ever seen in a stamp.
     clock: HybridClock,
     space: Space,
+    tombstones: Tombstones,
     /// A sum over the rows of each part: equal where two nodes know the same.
     digests: [u64; PARTS],
     /// The rows that have changed since the map was stored; `None` if all must be stored.
@@ -88,28 +97,43 @@ impl PolicyMap {
 
     fn set_register(&mut self, row: &PolicyRow, register: Register) {
         let PolicyRow { queue: name, field, .. } = row;
-        let (text, is_prefix) = split(name);
-        let entry = match is_of_schedule(field) {
-            true => self.schedules.entry(name.clone()).or_default(),
-            false if is_prefix => self.prefixes.entry(text.into()).or_default(),
-            false => self.queues.entry(text.into()).or_default(),
-        };
+        let (stamp, new_digest) = (register.stamp, digest_of(name, field, &register));
+        self.space.add(name, field, &register);
+        let (entries, key) = self.entries_for(name, field);
+        let entry = entries.entry(key.into()).or_default();
         if **field == *PAUSE {
             entry.pause_here = None;
         }
+        let old = entry.set(field, register, !split(name).1);
+        let is_topic = entry.binding_bytes() > 0;
         let digest = &mut self.digests[part_of(name, field)];
-        *digest = digest.wrapping_add(digest_of(name, field, &register));
-        self.space.add(name, field, &register);
-        if let Some(old) = entry.set(field, register, !is_prefix) {
-            *digest = digest.wrapping_sub(digest_of(name, field, &old));
+        *digest = digest.wrapping_add(new_digest);
+        if let Some(old) = old {
+            let old_digest = digest_of(name, field, &old);
+            *digest = digest.wrapping_sub(old_digest);
             self.space.remove(name, field, &old);
+            if old.value.is_none() {
+                self.tombstones.remove(&Tombstone::of(row, old.stamp, old_digest));
+            }
+        }
+        if row.value.is_none() {
+            self.tombstones.insert(Tombstone::of(row, stamp, new_digest));
         }
         if let Some(queue) = field.strip_prefix(BIND) {
             set_member(&mut self.bound, (queue.into(), name.clone()), row.value.is_some());
-            set_member(&mut self.topics, name.clone(), entry.binding_bytes() > 0);
+            set_member(&mut self.topics, name.clone(), is_topic);
         }
         if !is_of_schedule(field) {
             self.invalidate(name);
+        }
+    }
+
+    /// Where a field of a name is stored, and under which key.
+    fn entries_for<'n>(&mut self, name: &'n [u8], field: &[u8]) -> (&mut BTreeMap<Name, Entry>, &'n [u8]) {
+        match split(name) {
+            _ if is_of_schedule(field) => (&mut self.schedules, name),
+            (text, true) => (&mut self.prefixes, text),
+            (text, false) => (&mut self.queues, text),
         }
     }
 
@@ -121,10 +145,16 @@ impl PolicyMap {
 
     /// All entries with their names.
     fn entries(&self) -> impl Iterator<Item = (Cow<'_, [u8]>, &Entry)> {
-        let [queues, schedules] = [&self.queues, &self.schedules]
-            .map(|all| all.iter().map(|(name, entry)| (Cow::from(&**name), entry)));
-        let prefixes = self.prefixes.iter().map(|(name, entry)| ([name, &b"*"[..]].concat().into(), entry));
-        queues.chain(prefixes).chain(schedules)
+        let tables = self.tables().into_iter();
+        tables.flat_map(|(entries, name_of)| entries.iter().map(move |(key, entry)| (name_of(key), entry)))
+    }
+
+    fn tables(&self) -> [Table<'_>; 3] {
+        [
+            (&self.queues, |name| name.into()),
+            (&self.prefixes, |prefix| [prefix, b"*"].concat().into()),
+            (&self.schedules, |name| name.into()),
+        ]
     }
 
     fn register(&self, name: &[u8], field: &[u8]) -> Option<&Register> {
@@ -195,13 +225,8 @@ impl PolicyMap {
     }
 
     /// Everything there is to store, tombstones included.
-    pub(crate) fn rows(&self) -> Vec<PolicyRow> {
-        let mut rows = Vec::new();
-        for (name, entry) in self.entries() {
-            rows.extend(entry.registers().map(|(field, register)| row_of(&name, field, register)));
-            rows.extend(entry.pause_here.map(|pause| local_pause_row(&name, Some(pause))));
-        }
-        rows
+    pub(crate) fn rows(&self) -> impl Iterator<Item = RowRef<'_>> {
+        self.entries().flat_map(|(name, entry)| rows_of_entry(name, entry))
     }
 
     /// The rows of exactly this name, without its local pause.
@@ -215,6 +240,11 @@ impl PolicyMap {
         self.unsaved.replace(Vec::new())
     }
 
+    /// How many rows have changed since the map was stored.
+    pub(super) fn unsaved_rows(&self) -> usize {
+        self.unsaved.as_ref().map_or(0, Vec::len)
+    }
+
     /// Drops the tombstones that have had their time.
     pub(super) fn drop_old_deletions(&mut self, now: UnixMillis) {
         self.drop_deletions(HybridClock((now - DELETIONS_KEPT).0 << 16));
@@ -222,43 +252,27 @@ impl PolicyMap {
 
     /// Drops the tombstones up to this time.
     pub(super) fn drop_deletions(&mut self, until: HybridClock) {
-        let (space, digests) = (&mut self.space, &mut self.digests);
-        let all = [(&mut self.queues, &b""[..]), (&mut self.prefixes, b"*"), (&mut self.schedules, b"")];
-        for (entries, end) in all {
-            entries.retain(|name, entry| {
-                entry.drop_deletions(|field, register| {
-                    let goes = register.stamp.clock <= until;
-                    if goes {
-                        let name = [&**name, end].concat();
-                        let digest = &mut digests[part_of(&name, field)];
-                        *digest = digest.wrapping_sub(digest_of(&name, field, register));
-                        space.remove(&name, field, register);
-                    }
-                    goes
-                });
-                !entry.is_empty()
-            });
+        while let Some(Tombstone { digest, name, field, .. }) = self.tombstones.pop_until(until) {
+            let (entries, key) = self.entries_for(&name, &field);
+            let entry = entries.get_mut(key).expect("a tombstone has its entry");
+            let register = entry.remove_tombstone(&field);
+            if entry.is_empty() {
+                entries.remove(key);
+            }
+            self.space.remove(&name, &field, &register);
+            let part = &mut self.digests[part_of(&name, &field)];
+            *part = part.wrapping_sub(digest);
         }
     }
 
-    /// The time up to which half of the tombstones were made.
-    pub(super) fn median_deletion(&self) -> Option<HybridClock> {
-        let deleted =
-            self.entries().flat_map(|(_, entry)| entry.registers()).filter(|(_, row)| row.value.is_none());
-        let mut clocks: Vec<HybridClock> = deleted.map(|(_, register)| register.stamp.clock).collect();
-        let middle = clocks.len().checked_sub(1)? / 2;
-        Some(*clocks.select_nth_unstable(middle).1)
+    /// The time up to which tombstones should be dropped next.
+    pub(super) fn next_deletions(&self) -> Option<HybridClock> {
+        self.tombstones.end_of_round(self.space.excess_of(self.tombstones.len()))
     }
 
     /// A sum over the tombstones up to this time.
     pub(super) fn digest_of_deletions(&self, until: HybridClock) -> u64 {
-        let mut sum = 0u64;
-        for (name, entry) in self.entries() {
-            let deleted =
-                entry.registers().filter(|(_, row)| row.value.is_none() && row.stamp.clock <= until);
-            deleted.for_each(|(field, register)| sum = sum.wrapping_add(digest_of(&name, field, register)));
-        }
-        sum
+        self.tombstones.digest(until)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -284,16 +298,6 @@ impl PolicyMap {
     /// One number for each part of the map.
     pub(crate) fn digests(&self) -> &[u64; PARTS] {
         &self.digests
-    }
-
-    /// The replicated rows of the parts that differ.
-    pub(crate) fn differing_rows(&self, differs: [bool; PARTS]) -> Vec<PolicyRow> {
-        let mut rows = Vec::new();
-        for (name, entry) in self.entries() {
-            let registers = entry.registers().filter(|(field, _)| differs[part_of(&name, field)]);
-            rows.extend(registers.map(|(field, register)| row_of(&name, field, register)));
-        }
-        rows
     }
 
     /// Forgets everything but the time.
@@ -323,6 +327,17 @@ fn set_member<T: Ord>(set: &mut BTreeSet<T>, member: T, is_in: bool) {
     _ = if is_in { set.insert(member) } else { set.remove(&member) };
 }
 
+fn rows_of_entry<'a>(name: Cow<'a, [u8]>, entry: &'a Entry) -> impl Iterator<Item = RowRef<'a>> {
+    let registers = entry.registers().map(|(field, it)| (field, it.value.as_deref(), Some(it.stamp)));
+    let pause = entry.pause_here.map(|pause| (PAUSE, Some(pause.word().as_bytes()), None));
+    registers.chain(pause).map(move |(field, value, stamp)| RowRef {
+        queue: name.clone(),
+        field,
+        value,
+        stamp,
+    })
+}
+
 fn row_of(name: &[u8], field: &[u8], register: &Register) -> PolicyRow {
     PolicyRow {
         queue: name.into(),
@@ -343,7 +358,7 @@ pub(crate) fn is_of_schedule(field: &[u8]) -> bool {
 }
 
 /// Where a value belongs, the same on all nodes.
-fn part_of(name: &[u8], field: &[u8]) -> usize {
+pub(crate) fn part_of(name: &[u8], field: &[u8]) -> usize {
     fold(fold(0, name), field) as usize % PARTS
 }
 

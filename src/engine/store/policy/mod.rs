@@ -20,6 +20,7 @@ use crate::engine::api::request::PauseState;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
 use crate::types::extras::MAX_TARGETS;
+use crate::types::policy::RowRef;
 use crate::types::{Ctime, JobImage, Millis, PolicyRow, UnixMillis};
 use map::{PolicyMap, QueuePolicy, SCHEDULE_FIELDS};
 use users::UserRows;
@@ -28,6 +29,8 @@ use users::UserRows;
 const STORED_EVERY: Millis = Millis(1000);
 /// The same if nothing has changed but the last runs of schedules. After a crash of all nodes their jobs are found by their keys.
 const RUNS_STORED_EVERY: Millis = Millis(10_000);
+/// So many changed rows are stored at once, whatever the time.
+const MOST_UNSAVED: usize = 1000;
 
 /// How often old deletions are looked for.
 const TIDY_EVERY: Millis = Millis(3_600_000);
@@ -42,6 +45,8 @@ pub(crate) struct Storing {
     tidy_at: UnixMillis,
     /// Pauses are stored here. Version 0.1.0 kept them in the append-only file, from where they are taken over once.
     keeps_pauses: bool,
+    /// How often the stored rows had to be replaced, because no list of changes described the difference.
+    pub(crate) replacements: u64,
 }
 
 impl Storing {
@@ -167,7 +172,12 @@ impl Store {
 
     /// The map has changed, and is stored when its time comes.
     fn store_policies_soon(&mut self) {
-        let due = self.storing_policies.not_later_than(self.storing_policies.last + STORED_EVERY);
+        self.store_policies_by(self.storing_policies.last + STORED_EVERY);
+    }
+
+    fn store_policies_by(&mut self, at: UnixMillis) {
+        let has_many = self.queues.policies.unsaved_rows() >= MOST_UNSAVED;
+        let due = self.storing_policies.not_later_than(if has_many { self.rt.now } else { at });
         self.rt.work_by(due);
     }
 
@@ -177,8 +187,7 @@ impl Store {
         let has_run = values.iter().all(|(field, _)| **field == *run);
         let rows = self.set_rows(name, values);
         if has_run {
-            let due = self.storing_policies.not_later_than(self.rt.now + RUNS_STORED_EVERY);
-            self.rt.work_by(due);
+            self.store_policies_by(self.rt.now + RUNS_STORED_EVERY);
         } else {
             self.store_policies_soon();
             self.storing_policies.at_once();
@@ -189,8 +198,7 @@ impl Store {
 
     /// Another node has told something about a schedule.
     pub(crate) fn schedule_was_told(&mut self, name: &[u8]) {
-        let due = self.storing_policies.not_later_than(self.rt.now + RUNS_STORED_EVERY);
-        self.rt.work_by(due);
+        self.store_policies_by(self.rt.now + RUNS_STORED_EVERY);
         self.emit(Event::ScheduleChanged(name.into()));
     }
 
@@ -298,25 +306,42 @@ impl Store {
     #[cold]
     fn save_nodes(&mut self, out: &mut Effects) {
         self.storing_policies.stored(self.rt.now);
+        self.rt.effort.add_save();
         let changes = self.queues.policies.take_unsaved().zip(self.users.take_unsaved());
-        if let Some((policies, users)) =
-            changes.filter(|_| out.appends_policies() && !self.nodes.is_unsaved())
-        {
-            let changes = NodesConf { policies: [policies, users].concat(), ..NodesConf::default() };
-            return out.push(Effect::SaveNodes(Box::new(changes)));
-        }
-        self.nodes.saved();
-        self.queues.policies.drop_old_deletions(self.rt.now);
-        out.push(Effect::SaveNodes(Box::new(self.nodes_conf())));
+        let changes = changes.filter(|_| out.appends_policies()).map(|(mut policies, users)| {
+            policies.extend(users);
+            policies
+        });
+        let conf = match changes {
+            Some(policies) if !self.nodes.is_unsaved() => NodesConf { policies, ..NodesConf::default() },
+            changes => {
+                self.nodes.saved();
+                self.queues.policies.drop_old_deletions(self.rt.now);
+                match changes {
+                    Some(policies) => NodesConf { policies, ..self.node_table() },
+                    None => {
+                        self.storing_policies.replacements += 1;
+                        if out.appends_policies() { self.node_table() } else { self.nodes_conf() }
+                    }
+                }
+            }
+        };
+        out.push(Effect::SaveNodes(Box::new(conf)));
     }
 
     /// The node table as it is stored.
     pub(crate) fn nodes_conf(&self) -> NodesConf {
-        NodesConf {
-            policies: self.queues.policies.rows().into_iter().chain(self.users.rows()).collect(),
-            keeps_pauses: self.storing_policies.keeps_pauses(),
-            ..self.nodes.nodes_conf(&self.rt.settings, self.rt.now)
-        }
+        NodesConf { policies: self.policy_rows().map(RowRef::into_row).collect(), ..self.node_table() }
+    }
+
+    /// The same without policies and users.
+    pub(crate) fn node_table(&self) -> NodesConf {
+        let keeps_pauses = self.storing_policies.keeps_pauses();
+        NodesConf { keeps_pauses, ..self.nodes.nodes_conf(&self.rt.settings, self.rt.now) }
+    }
+
+    pub(crate) fn policy_rows(&self) -> impl Iterator<Item = RowRef<'_>> {
+        self.queues.policies.rows().chain(self.users.rows())
     }
 
     /// The node table as CLUSTER NODES shows it.

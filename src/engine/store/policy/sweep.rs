@@ -46,6 +46,21 @@ impl Store {
         }
     }
 
+    /// Whether some queues whose names begin so may have an outdated policy.
+    pub(crate) fn is_sweeping(&self, prefix: &[u8]) -> bool {
+        let overlaps = |sweep: &Sweep| sweep.prefix.iter().zip(prefix).all(|(a, b)| a == b);
+        self.queues.sweep.as_ref().is_some_and(overlaps)
+    }
+
+    /// Brings the queues whose names begin so up to date at once.
+    pub(crate) fn finish_sweep(&mut self, prefix: &[u8]) {
+        let signalled = self.ready.len();
+        while self.is_sweeping(prefix) {
+            self.go_on_sweeping();
+        }
+        self.ready[signalled..].iter().for_each(|queue| self.queues.update_prefixes(*queue, &self.jobs));
+    }
+
     fn may_be_outdated(&self, id: QueueId) -> bool {
         self.queues.sweep.as_ref().is_some_and(|sweep| self.queues.name(id).starts_with(&sweep.prefix))
     }

@@ -4,12 +4,15 @@
 //! of policies keeps nobody from removing a user. A node neither tells nor takes them while strangers can join its cluster,
 //! who would read the hashes of passwords and make themselves operators.
 
+use std::collections::BTreeSet;
+
 use super::ROWS;
-use super::map::{PolicyMap, VALUE_BYTES};
+use super::map::{Cursor, PolicyMap, VALUE_BYTES};
 use crate::bus::{Features, Message};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{UserRules, UsersChange};
 use crate::engine::store::Store;
+use crate::types::policy::RowRef;
 use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
 
 /// What this node knows of users.
@@ -22,18 +25,49 @@ pub(crate) struct UserRows {
     pub(crate) are_shared: bool,
     /// How often the map has changed.
     version: u64,
+    changed: BTreeSet<Box<[u8]>>,
 }
+
+/// The name of a user, and its rules unless it was removed.
+pub(crate) type ChangedUser = (Box<[u8]>, Option<Box<[u8]>>);
 
 impl UserRows {
     pub(crate) fn new(rows: Vec<PolicyRow>) -> UserRows {
         let (stamped, file): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.stamp.is_some());
-        UserRows { map: PolicyMap::new(&stamped), file: rules_in(file), ..UserRows::default() }
+        let changed = stamped.iter().map(|row| row.queue.clone()).collect();
+        UserRows { map: PolicyMap::new(&stamped), file: rules_in(file), changed, ..UserRows::default() }
     }
 
     /// Everything there is to store.
-    pub(crate) fn rows(&self) -> Vec<PolicyRow> {
-        let file = self.file.iter().map(|(name, rules)| row(name.clone(), Some(rules.clone()), None));
-        self.map.rows().into_iter().chain(file).collect()
+    pub(crate) fn rows(&self) -> impl Iterator<Item = RowRef<'_>> {
+        self.map.rows().chain(self.rows_of_file())
+    }
+
+    /// Shows the next piece of that. False if none follows.
+    pub(crate) fn visit_piece(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
+        let has_more = self.map.visit_piece(cursor, visit);
+        if !has_more {
+            self.rows_of_file().for_each(visit);
+        }
+        has_more
+    }
+
+    fn rows_of_file(&self) -> impl Iterator<Item = RowRef<'_>> {
+        self.file.iter().map(|(name, rules)| RowRef {
+            queue: (&**name).into(),
+            field: PolicyRow::USER,
+            value: Some(rules),
+            stamp: None,
+        })
+    }
+
+    /// The users that have changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> Vec<ChangedUser> {
+        let with_rules = |name: Box<[u8]>| {
+            let rules = self.map.value(&name, PolicyRow::USER).map(Box::from);
+            (name, rules)
+        };
+        std::mem::take(&mut self.changed).into_iter().map(with_rules).collect()
     }
 
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
@@ -50,14 +84,14 @@ fn row(name: Box<[u8]>, value: Option<Box<[u8]>>, stamp: Option<Stamp>) -> Polic
     PolicyRow { queue: name, field: PolicyRow::USER.into(), value, stamp }
 }
 
-fn rules_in(rows: Vec<PolicyRow>) -> UserRules {
+fn rules_in(rows: impl IntoIterator<Item = PolicyRow>) -> UserRules {
     rows.into_iter().filter_map(|row| Some((row.queue, row.value?))).collect()
 }
 
 impl Store {
     /// The users that this node knows.
     pub(crate) fn users(&self) -> UserRules {
-        rules_in(self.users.map.rows())
+        rules_in(self.users.map.rows().map(RowRef::into_row))
     }
 
     /// A number that changes whenever [`Engine::users`](crate::engine::Engine::users) does.
@@ -98,6 +132,7 @@ impl Store {
         rows.iter().for_each(|row| self.take_user(row));
         if let Some(file) = change.file {
             self.users.file = file;
+            self.users.map.mark_all_unsaved();
             self.nodes.must_be_saved();
         }
         if self.users.are_shared {
@@ -112,6 +147,7 @@ impl Store {
     pub(crate) fn take_user(&mut self, row: &PolicyRow) {
         if self.users.map.insert(row) {
             self.users.version += 1;
+            self.users.changed.insert(row.queue.clone());
             self.storing_policies.not_later_than(UnixMillis(0));
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use super::QueuePolicy;
+use super::bindings::Bindings;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::Purge;
 use crate::engine::api::policy::{Policy, PolicyField};
@@ -31,11 +32,7 @@ pub(super) struct Entry {
 
 #[derive(Debug, Default)]
 struct Parsed {
-    /// By field.
-    bindings: BTreeMap<Box<[u8]>, Binding>,
-    binding_bytes: usize,
-    /// How many bindings were made at each time.
-    binding_stamps: BTreeMap<Stamp, usize>,
+    bindings: Bindings,
     /// By time and field.
     purges: BTreeMap<(UnixMillis, Box<[u8]>), Purge>,
 }
@@ -65,7 +62,7 @@ impl Entry {
         if let Some(value) = &register.value {
             self.values += 1;
             if let Some(binding) = Binding::read(field, value, is_exact) {
-                self.parsed.get_or_insert_default().add_binding(field, binding, register.stamp);
+                self.parsed.get_or_insert_default().bindings.insert(binding, register.stamp);
             } else if let Some(purge) = Purge::read(field, value) {
                 self.parsed.get_or_insert_default().purges.insert((purge.until(), field.into()), purge);
             }
@@ -74,24 +71,17 @@ impl Entry {
         old
     }
 
-    /// Removes the tombstones for which `goes` is true.
-    pub(super) fn drop_deletions(&mut self, mut goes: impl FnMut(&[u8], &Register) -> bool) {
-        if self.values < self.fields.len() {
-            self.fields.retain(|field, register| register.value.is_some() || !goes(field, register));
-        }
+    pub(super) fn remove_tombstone(&mut self, field: &[u8]) -> Register {
+        self.fields.remove(field).expect("the index has only tombstones that exist")
     }
 
-    pub(super) fn bindings(&self) -> impl Iterator<Item = &Binding> {
-        self.parsed.iter().flat_map(|parsed| parsed.bindings.values())
+    pub(super) fn bindings(&self) -> Option<&Bindings> {
+        self.parsed.as_ref().map(|parsed| &parsed.bindings)
     }
 
     /// What its bindings add to a job of the topic, at most.
     pub(super) fn binding_bytes(&self) -> usize {
-        self.parsed.as_ref().map_or(0, |parsed| parsed.binding_bytes)
-    }
-
-    pub(super) fn first_binding(&self) -> Option<Stamp> {
-        self.parsed.as_ref()?.binding_stamps.keys().next().copied()
+        self.bindings().map_or(0, Bindings::bytes)
     }
 
     /// The fields of its filtered purges.
@@ -130,20 +120,11 @@ impl Entry {
 }
 
 impl Parsed {
-    fn add_binding(&mut self, field: &[u8], binding: Binding, stamp: Stamp) {
-        self.binding_bytes += Binding::bytes_for(&binding.queue);
-        *self.binding_stamps.entry(stamp).or_default() += 1;
-        self.bindings.insert(field.into(), binding);
-    }
-
     fn remove(&mut self, field: &[u8], value: &[u8], stamp: Stamp) {
-        if !field.starts_with(BIND) {
-            Purge::read(field, value).map(|purge| self.purges.remove(&(purge.until(), field.into())));
-        } else if let Some(binding) = self.bindings.remove(field) {
-            self.binding_bytes -= Binding::bytes_for(&binding.queue);
-            if let Some(count) = self.binding_stamps.remove(&stamp).filter(|count| *count > 1) {
-                self.binding_stamps.insert(stamp, count - 1);
-            }
+        if let Some(queue) = field.strip_prefix(BIND) {
+            self.bindings.remove(queue, stamp);
+        } else if let Some(purge) = Purge::read(field, value) {
+            self.purges.remove(&(purge.until(), field.into()));
         }
     }
 }

@@ -5,9 +5,9 @@
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
 
+use super::bindings::Bindings;
 use super::entry::Entry;
 use super::{PolicyMap, split};
-use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::policy::{Policy, PolicyField};
 use crate::engine::api::request::PauseState;
 use crate::types::{Stamp, UnixMillis};
@@ -198,13 +198,13 @@ impl PolicyMap {
     }
 
     /// The bindings of a topic, by its name and by patterns.
-    pub(crate) fn bindings<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a Binding> {
-        self.matches(topic, false).flat_map(|found| found.entry.bindings())
+    pub(crate) fn bindings<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a Bindings> {
+        self.matches(topic, false).filter_map(|found| found.entry.bindings())
     }
 
     /// The stamp of the oldest binding of a topic.
     pub(crate) fn first_binding(&self, topic: &[u8]) -> Option<Stamp> {
-        self.matches(topic, false).filter_map(|found| found.entry.first_binding()).min()
+        self.matches(topic, false).filter_map(|found| found.entry.bindings()?.first_stamp()).min()
     }
 
     /// The size of the bindings of a topic; for a pattern, of the largest topic that it matches.

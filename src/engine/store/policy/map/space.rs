@@ -42,6 +42,11 @@ impl Space {
         }
     }
 
+    /// How many of so many tombstones lie beyond the size from which they are collected.
+    pub(super) fn excess_of(&self, tombstones: usize) -> usize {
+        self.deletions.saturating_sub(COLLECTED_FROM) / (self.deletions / tombstones.max(1)).max(1)
+    }
+
     /// Whether values from other nodes are ignored. Nodes that add at the same time can exceed the limit together.
     pub(super) fn is_flooded(&self) -> bool {
         self.values > 2 * MAX_BYTES
@@ -61,7 +66,7 @@ impl PolicyMap {
             return 0;
         }
         let names = self.queues.len() + self.prefixes.len() + self.schedules.len();
-        names * NAME_BYTES + 4 * (self.space.values + self.space.purges) + self.space.deletions
+        names * NAME_BYTES + 4 * (self.space.values + self.space.purges) + 2 * self.space.deletions
     }
 
     /// How many bytes this value would add, beyond the one that it replaces.

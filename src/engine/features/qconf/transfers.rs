@@ -1,0 +1,96 @@
+//! Sending a node the rows in which it differs from this one, a piece per step.
+
+use std::collections::BTreeMap;
+
+use crate::bus::Message;
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::features::joining;
+use crate::engine::store::Store;
+use crate::engine::store::policy::ROWS;
+use crate::engine::store::policy::map::{Cursor, PARTS, part_of};
+use crate::types::policy::RowRef;
+use crate::types::{NodeId, NodeIndex};
+
+#[derive(Debug, Default)]
+struct Transfer {
+    differs: [bool; PARTS],
+    policies: Cursor,
+    users: Cursor,
+    /// The node takes the answer to its probe as the sign that it has all rows.
+    is_probed: bool,
+    /// The parts that it has asked for again meanwhile, perhaps after a restart.
+    again: Option<[bool; PARTS]>,
+}
+
+/// The transfers that did not fit into one step.
+#[derive(Debug, Default)]
+pub(crate) struct Transfers(BTreeMap<NodeId, Transfer>);
+
+impl Transfers {
+    pub(crate) fn has_work(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Begins to send the rows of the parts that differ.
+    pub(super) fn begin(
+        &mut self,
+        store: &mut Store,
+        node: NodeIndex,
+        differs: [bool; PARTS],
+        out: &mut Effects,
+    ) {
+        match self.0.get_mut(&store.nodes.id(node)) {
+            Some(running) => running.again = Some(differs),
+            None => self.send_piece(store, node, Transfer { differs, ..Transfer::default() }, out),
+        }
+    }
+
+    /// A node that has just joined or restarted probes this one.
+    pub(crate) fn probed(
+        &mut self,
+        store: &mut Store,
+        node: NodeIndex,
+        follows_policies: bool,
+        out: &mut Effects,
+    ) {
+        match self.0.get_mut(&store.nodes.id(node)).filter(|_| follows_policies) {
+            Some(running) => running.is_probed = true,
+            None => joining::answer_probe(store, node, follows_policies, out),
+        }
+    }
+
+    pub(crate) fn continue_transfers(&mut self, store: &mut Store, out: &mut Effects) {
+        let Some((id, transfer)) = self.0.pop_first() else { return };
+        if let Some(node) = store.nodes.find_member(&id) {
+            self.send_piece(store, node, transfer, out);
+        }
+    }
+
+    fn send_piece(&mut self, store: &mut Store, node: NodeIndex, mut transfer: Transfer, out: &mut Effects) {
+        // The next comparison finds what a lost link has lost.
+        if !store.nodes.linked().contains(node) {
+            return;
+        }
+        let mut rows = Vec::new();
+        let mut take = |row: RowRef<'_>| {
+            if row.stamp.is_some() && transfer.differs[part_of(&row.queue, row.field)] {
+                rows.push(row.into_row());
+            }
+        };
+        let has_more = store.queues.policies.visit_piece(&mut transfer.policies, &mut take)
+            || store.users.shared().is_some_and(|users| users.visit_piece(&mut transfer.users, &mut take));
+        let mut rows = rows.into_iter();
+        while rows.len() > 0 {
+            let message = Message::Policies { rows: rows.by_ref().take(ROWS).collect() };
+            store.nodes.send(node, Outgoing::Other(Box::new(message)), out);
+        }
+        let next = match transfer.again {
+            _ if has_more => transfer,
+            Some(differs) => Transfer { differs, is_probed: transfer.is_probed, ..Transfer::default() },
+            None if transfer.is_probed => return joining::answer_probe(store, node, true, out),
+            None => return,
+        };
+        self.0.insert(store.nodes.id(node), next);
+        store.rt.work_by(store.rt.now);
+    }
+}

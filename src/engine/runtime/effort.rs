@@ -1,0 +1,35 @@
+//! A count of the work that makes some requests, messages and timers far more expensive than others.
+//!
+//! The event loop gives each client, link and timer run a budget per iteration. Charging this work to those budgets keeps many
+//! expensive steps out of one iteration, without a clock.
+
+/// A running total, in jobs made.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Effort(usize);
+
+impl Effort {
+    /// What one source of work may do in one iteration: a few milliseconds.
+    pub(crate) const BUDGET: usize = 2048;
+    /// What storing a change of policies counts as.
+    const SAVE: usize = 28;
+
+    /// So many jobs are made together, or their queues looked up.
+    pub(crate) fn add_jobs(&mut self, jobs: usize) {
+        self.0 = self.0.wrapping_add(jobs);
+    }
+
+    pub(crate) fn add_save(&mut self) {
+        self.add_jobs(Effort::SAVE);
+    }
+
+    #[inline]
+    pub(crate) fn since(self, earlier: Effort) -> usize {
+        self.0.wrapping_sub(earlier.0)
+    }
+
+    /// Whether a loop that began at `earlier` must leave the rest to the next iteration.
+    #[inline]
+    pub(crate) fn is_spent_since(self, earlier: Effort) -> bool {
+        self.since(earlier) >= Effort::BUDGET
+    }
+}

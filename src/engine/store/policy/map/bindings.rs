@@ -1,0 +1,139 @@
+//! The bindings of one topic or pattern.
+//!
+//! Bindings whose filters require a value of an attribute are indexed by that value. So a job is tested against those that it may
+//! pass, however many subscribers want other values.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::engine::api::policy::binding::Binding;
+use crate::types::{Extras, Filter, Stamp};
+
+type Queue = Arc<[u8]>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Bindings {
+    /// Those that any job may pass.
+    general: BTreeMap<Queue, Binding>,
+    indexed: BTreeMap<Queue, Binding>,
+    by_key: BTreeSet<(u64, Queue)>,
+    bytes: usize,
+    /// How many bindings were made at each time.
+    stamps: BTreeMap<Stamp, usize>,
+}
+
+impl Bindings {
+    /// Adds the binding of a queue that has none.
+    pub(super) fn insert(&mut self, binding: Binding, stamp: Stamp) {
+        self.bytes += Binding::bytes_for(&binding.queue);
+        *self.stamps.entry(stamp).or_default() += 1;
+        let (queue, keys) = (Queue::from(&*binding.queue), keys_of(&binding));
+        self.by_key.extend(keys.iter().map(|key| (*key, queue.clone())));
+        if keys.is_empty() { &mut self.general } else { &mut self.indexed }.insert(queue, binding);
+    }
+
+    pub(super) fn remove(&mut self, queue: &[u8], stamp: Stamp) {
+        let removed = self.general.remove_entry(queue).or_else(|| self.indexed.remove_entry(queue));
+        let Some((queue, binding)) = removed else { return };
+        for key in keys_of(&binding) {
+            self.by_key.remove(&(key, queue.clone()));
+        }
+        self.bytes -= Binding::bytes_for(&queue);
+        if let Some(count) = self.stamps.remove(&stamp).filter(|count| *count > 1) {
+            self.stamps.insert(stamp, count - 1);
+        }
+    }
+
+    /// What they add to a job of the topic, at most.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// When the oldest one was made.
+    pub(super) fn first_stamp(&self) -> Option<Stamp> {
+        self.stamps.keys().next().copied()
+    }
+
+    /// One of them, if there are any.
+    pub(crate) fn any(&self) -> Option<&Binding> {
+        self.general.values().chain(self.indexed.values()).next()
+    }
+
+    /// The queues that get a job with these extras, in the order of their names.
+    pub(crate) fn queues_for(&self, extras: &Extras<'_>) -> Vec<&[u8]> {
+        let admits = |binding: &&Binding| binding.filter.as_ref().is_none_or(|filter| filter.admits(extras));
+        let mut queues: Vec<&[u8]> = self.candidates(extras).filter(admits).map(|it| &*it.queue).collect();
+        if !self.indexed.is_empty() {
+            queues.sort();
+            queues.dedup();
+        }
+        queues
+    }
+
+    fn candidates(&self, extras: &Extras<'_>) -> impl Iterator<Item = &Binding> {
+        let with_key = |key| {
+            let found =
+                self.by_key.range((key, Queue::default())..).take_while(move |(other, _)| *other == key);
+            found.map(|(_, queue)| &self.indexed[queue])
+        };
+        self.general.values().chain(Filter::keys_of_job(extras).flat_map(with_key))
+    }
+}
+
+fn keys_of(binding: &Binding) -> Vec<u64> {
+    binding.filter.as_ref().map_or(Vec::new(), Filter::keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::types::extras::set_attribute;
+    use crate::types::{HybridClock, NodeId};
+
+    const STAMP: Stamp = Stamp { clock: HybridClock(1), node: NodeId::from_bytes([1; 20]) };
+    const VALUE: &str = r"[-+]?[01]{1,2}(\.[01]?)?|x|y";
+
+    fn binding(queue: usize, filter: &str) -> Binding {
+        Binding::read(format!("bind/{queue}").as_bytes(), filter.as_bytes(), true).expect(filter)
+    }
+
+    fn job(attributes: &[(&str, &str)]) -> Extras<'static> {
+        let mut extras = Extras::NONE;
+        for (name, value) in attributes {
+            set_attribute(&mut extras, name.as_bytes(), value.as_bytes());
+        }
+        extras
+    }
+
+    #[test]
+    fn a_job_is_not_tested_against_bindings_for_other_values() {
+        let mut bindings = Bindings::default();
+        (0..1000).for_each(|n| bindings.insert(binding(n, &format!("size > 1 AND customer = {n}")), STAMP));
+        let job = job(&[("customer", "007.0"), ("size", "2")]);
+        assert_eq!((bindings.candidates(&job).count(), bindings.queues_for(&job)), (1, vec![&b"7"[..]]));
+    }
+
+    proptest! {
+        #[test]
+        fn the_index_finds_what_the_filters_admit(
+            filters in prop::collection::vec((0..7usize, VALUE, VALUE, any::<bool>()), 1..30),
+            (a, b) in (VALUE, VALUE),
+        ) {
+            let (mut bindings, mut kept, job) = (Bindings::default(), Vec::new(), job(&[("a", &a), ("b", &b)]));
+            for (n, (form, v, w, stays)) in filters.into_iter().enumerate() {
+                let forms = ["", "a = V", "a = 'V'", "b IN (V, W)", "a != V AND b = W", "a = V AND b = W", "c = V"];
+                let binding = binding(n, &forms[form].replace('V', &v).replace('W', &w));
+                bindings.insert(binding.clone(), STAMP);
+                if !stays {
+                    bindings.remove(&binding.queue, STAMP);
+                } else if binding.filter.is_none_or(|filter| filter.admits(&job)) {
+                    kept.push(binding.queue.into_vec());
+                }
+            }
+            kept.sort();
+            prop_assert_eq!(bindings.queues_for(&job), kept);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Which tags a list of extras has. One pass over the list answers all such questions.
+
+use crate::types::Extras;
+use crate::types::extras::Tag;
+
+/// Tags from 63 on cannot be told apart.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TagSet(u64);
+
+impl TagSet {
+    pub(crate) const fn new(mut tags: &[Tag]) -> TagSet {
+        let mut bits = 0;
+        while let [tag, rest @ ..] = tags {
+            assert!(tag.0 < 63, "the last bit stands for all other tags");
+            bits |= 1 << tag.0;
+            tags = rest;
+        }
+        TagSet(bits)
+    }
+
+    #[inline]
+    pub(crate) fn of(extras: &Extras<'_>) -> TagSet {
+        TagSet(extras.iter().fold(0, |bits, (tag, _)| bits | 1 << tag.0.min(63)))
+    }
+
+    #[inline]
+    pub(crate) fn has(self, tag: Tag) -> bool {
+        self.has_any(&[tag])
+    }
+
+    #[inline(always)]
+    pub(crate) fn has_any(self, tags: &[Tag]) -> bool {
+        self.0 & TagSet::new(tags).0 != 0
+    }
+
+    #[inline]
+    pub(crate) fn is_within(self, other: TagSet) -> bool {
+        self.0 & !other.0 == 0
+    }
+}
