@@ -49,7 +49,7 @@ def scan_global(run: Run) -> None:
     run.expect(seen >= run.n, "queues are missing")
 
 
-@scenario(n=10_000)
+@scenario(n=100_000)
 def wildcard(run: Run) -> None:
     """Creating queues, and changing or purging all of them by a prefix."""
     with run.measure(run.n, "create"):

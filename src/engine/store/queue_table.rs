@@ -10,15 +10,15 @@ mod prefixes;
 pub(crate) mod scan_order;
 
 use std::collections::BTreeSet;
-use std::hash::BuildHasher as _;
+use std::hash::{BuildHasher as _, Hasher as _};
 
 use foldhash::fast::FixedState;
-use hashbrown::HashTable;
 
 use super::job_table::JobTable;
 use super::policy::map::{PolicyMap, QueuePolicy};
 use super::policy::sweep::Sweep;
 use super::queue::Queue;
+use super::sharded::{Hashed, ShardedTable};
 use crate::engine::runtime::handles::QueueId;
 use crate::types::{Millis, UnixMillis};
 use prefixes::Prefixes;
@@ -67,11 +67,28 @@ impl Name {
     }
 }
 
+/// A name in the index.
+struct Indexed {
+    hash: u32,
+    id: QueueId,
+}
+
+impl Hashed for Indexed {
+    fn hash(&self) -> u32 {
+        self.hash
+    }
+}
+
+/// With so many names, the table reserves address space for [`RESERVED_NAMES`]. That takes no memory until it is used, and spares
+/// the table both the copying of its entries and an indirection through pages.
+const MANY_NAMES: usize = 4096;
+const RESERVED_NAMES: usize = 1 << 22;
+
 /// All names and queues of a node.
 pub(crate) struct QueueTable {
     entries: Vec<Option<Entry>>,
     free: Vec<u32>,
-    index: HashTable<QueueId>,
+    index: ShardedTable<Indexed>,
     hasher: FixedState,
     queues: usize,
     /// Without the heap bytes of `changing`.
@@ -89,9 +106,9 @@ pub(crate) struct QueueTable {
     pub(super) sweep: Option<Sweep>,
 }
 
-/// Bytes that a name is accounted for beside its text: with the text of a name of 20 bytes, an entry and two places in
+/// Bytes that a name is accounted for beside its text: with the text of a name of 20 bytes, an entry and its place in
 /// the index. Longer names that fit into the entry count more than they take.
-const NAME_BYTES: usize = size_of::<Option<Entry>>() + 2 * size_of::<QueueId>() - 20;
+const NAME_BYTES: usize = size_of::<Option<Entry>>() + size_of::<Indexed>() - 20;
 /// Bytes that a queue is accounted for, without the entries for jobs: its record, its entry in `idle`, and the block of
 /// the first places.
 const QUEUE_BYTES: usize = size_of::<Queue>() + size_of::<(UnixMillis, QueueId)>() + 40;
@@ -101,7 +118,7 @@ impl QueueTable {
         QueueTable {
             entries: Vec::new(),
             free: Vec::new(),
-            index: HashTable::new(),
+            index: ShardedTable::default(),
             hasher: FixedState::with_seed(seed),
             queues: 0,
             bytes: 0,
@@ -170,7 +187,9 @@ impl QueueTable {
 
     pub(crate) fn find(&self, name: &[u8]) -> Option<QueueId> {
         let entries = &self.entries;
-        self.index.find(self.hash(name), |id| *entry(entries, *id).name.bytes() == *name).copied()
+        self.index
+            .find(self.hash(name), |found| *entry(entries, found.id).name.bytes() == *name)
+            .map(|found| found.id)
     }
 
     /// The name's ID and its queue, if it has one.
@@ -201,15 +220,17 @@ impl QueueTable {
         let id = match self.free.pop() {
             Some(slot) => QueueId(slot),
             None => {
+                if self.entries.len() == MANY_NAMES {
+                    // If the system refuses, the table grows by doubling.
+                    let _ = self.entries.try_reserve_exact(RESERVED_NAMES - MANY_NAMES);
+                }
                 self.entries.push(None);
                 QueueId(self.entries.len() as u32 - 1)
             }
         };
         self.bytes += NAME_BYTES + entry.name.bytes().len();
         self.entries[id.0 as usize] = Some(entry);
-        let (hasher, entries) = (&self.hasher, &self.entries);
-        let hash = hasher.hash_one(name);
-        self.index.insert_unique(hash, id, |id| hasher.hash_one(self::entry(entries, *id).name.bytes()));
+        self.index.insert(Indexed { hash: self.hash(name), id });
         id
     }
 
@@ -359,25 +380,24 @@ impl QueueTable {
         self.bytes -= NAME_BYTES + name.bytes().len();
         self.free.push(id.0);
         let hash = self.hash(name.bytes());
-        match self.index.find_entry(hash, |found| *found == id) {
-            Ok(found) => drop(found.remove()),
-            Err(_) => unreachable!("every name is in the index"),
-        }
+        self.index.remove(hash, |found| found.id == id).expect("every name is in the index");
     }
 
     /// Forgets all names and queues, not what queues are told.
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
         self.free.clear();
-        self.index.clear();
+        self.index = ShardedTable::default();
         self.idle.clear();
         (self.prefixes, self.scan_order, self.sweep) = Default::default();
         self.queues = 0;
         self.bytes = 0;
     }
 
-    fn hash(&self, name: &[u8]) -> u64 {
-        self.hasher.hash_one(name)
+    fn hash(&self, name: &[u8]) -> u32 {
+        let mut hasher = self.hasher.build_hasher();
+        hasher.write(name);
+        hasher.finish() as u32
     }
 
     fn entry_mut(&mut self, id: QueueId) -> &mut Entry {
@@ -447,6 +467,17 @@ mod tests {
     use super::*;
 
     const NOW: UnixMillis = UnixMillis(1_000_000);
+
+    #[test]
+    fn a_large_table_grows_without_moving_its_entries() {
+        let mut table = QueueTable::new(1);
+        let mut addresses = BTreeSet::new();
+        for number in 0..10 * MANY_NAMES {
+            table.intern(&number.to_le_bytes());
+            addresses.extend((number >= MANY_NAMES).then_some(table.entries.as_ptr()));
+        }
+        assert_eq!((addresses.len(), table.find(&7usize.to_le_bytes())), (1, Some(QueueId(7))));
+    }
 
     #[derive(Clone, Debug)]
     enum Op {
