@@ -226,7 +226,7 @@ impl PolicyMap {
 
     /// Everything there is to store, tombstones included.
     pub(crate) fn rows(&self) -> impl Iterator<Item = RowRef<'_>> {
-        self.entries().flat_map(|(name, entry)| rows_of_entry(name, entry))
+        self.entries().flat_map(|(name, entry)| rows_of_entry(name, entry, None))
     }
 
     /// The rows of exactly this name, without its local pause.
@@ -327,8 +327,14 @@ fn set_member<T: Ord>(set: &mut BTreeSet<T>, member: T, is_in: bool) {
     _ = if is_in { set.insert(member) } else { set.remove(&member) };
 }
 
-fn rows_of_entry<'a>(name: Cow<'a, [u8]>, entry: &'a Entry) -> impl Iterator<Item = RowRef<'a>> {
-    let registers = entry.registers().map(|(field, it)| (field, it.value.as_deref(), Some(it.stamp)));
+/// The rows of an entry, or those after one of its fields. The local pause comes last.
+fn rows_of_entry<'a>(
+    name: Cow<'a, [u8]>,
+    entry: &'a Entry,
+    after: Option<&[u8]>,
+) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
+    let registers =
+        entry.registers_after(after).map(|(field, it)| (field, it.value.as_deref(), Some(it.stamp)));
     let pause = entry.pause_here.map(|pause| (PAUSE, Some(pause.word().as_bytes()), None));
     registers.chain(pause).map(move |(field, value, stamp)| RowRef {
         queue: name.clone(),

@@ -1,6 +1,7 @@
 //! All fields of one name, with its bindings and filtered purges already parsed.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::OnceLock;
 
 use super::QueuePolicy;
@@ -44,6 +45,14 @@ impl Entry {
 
     pub(super) fn registers(&self) -> impl Iterator<Item = (&[u8], &Register)> {
         self.fields.iter().map(|(field, register)| (&**field, register))
+    }
+
+    pub(super) fn registers_after<'a>(
+        &'a self,
+        field: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a Register)> + use<'a> {
+        let from = field.map_or(Bound::Unbounded, Bound::Excluded);
+        self.fields.range::<[u8], _>((from, Bound::Unbounded)).map(|(field, register)| (&**field, register))
     }
 
     pub(super) fn value(&self, field: &[u8]) -> Option<&[u8]> {

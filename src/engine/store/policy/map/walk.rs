@@ -5,7 +5,7 @@ use std::ops::Bound;
 use super::{Name, PolicyMap, rows_of_entry};
 use crate::types::policy::RowRef;
 
-/// A piece ends with the first name at which it has so many rows.
+/// Replicated rows in a piece.
 const PIECE: usize = 1000;
 
 /// How far a walk has come.
@@ -13,7 +13,8 @@ const PIECE: usize = 1000;
 pub(crate) struct Cursor {
     /// Queues, prefixes, schedules, or the end.
     table: usize,
-    after: Option<Name>,
+    /// The key of the entry and the field that were visited last.
+    after: Option<(Name, Name)>,
 }
 
 impl PolicyMap {
@@ -22,16 +23,50 @@ impl PolicyMap {
         let mut visited = 0;
         while let Some((entries, name_of)) = self.tables().get(cursor.table) {
             let after = cursor.after.take();
-            let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let from = after.as_ref().map_or(Bound::Unbounded, |(key, _)| Bound::Included(&**key));
             for (key, entry) in entries.range::<[u8], _>((from, Bound::Unbounded)) {
-                visited += rows_of_entry(name_of(key), entry).map(&mut *visit).count();
-                if visited >= PIECE {
-                    cursor.after = Some(key.clone());
-                    return true;
+                let last_field = after.as_ref().filter(|(last, _)| last == key).map(|(_, field)| &**field);
+                for row in rows_of_entry(name_of(key), entry, last_field) {
+                    let field = row.field;
+                    visited += usize::from(row.stamp.is_some());
+                    visit(row);
+                    if visited == PIECE {
+                        cursor.after = Some((key.clone(), field.into()));
+                        return true;
+                    }
                 }
             }
             cursor.table += 1;
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::api::request::PauseState;
+    use crate::types::{HybridClock, NodeId, PolicyRow, Stamp};
+
+    #[test]
+    fn pieces_are_small_and_have_every_row_once() {
+        let stamp = Some(Stamp { clock: HybridClock(1), node: NodeId::from_bytes([1; 20]) });
+        let row = |name: &str, field: String| PolicyRow {
+            queue: name.as_bytes().into(),
+            field: field.as_bytes().into(),
+            value: Some(Box::default()),
+            stamp,
+        };
+        let bindings = |name| (0..2 * PIECE).map(move |n| row(name, format!("bind/{n}")));
+        let rows: Vec<_> =
+            ["a", "b", "c*"].into_iter().flat_map(bindings).chain([row("a", "cron".into())]).collect();
+        let mut map = PolicyMap::new(&rows);
+        map.pause_here(b"a", PauseState { input: true, output: false });
+        let (mut cursor, mut seen, mut pieces) = (Cursor::default(), Vec::new(), 1);
+        while map.visit_piece(&mut cursor, &mut |row| seen.push(row.into_row())) {
+            pieces += 1;
+        }
+        assert_eq!((pieces, seen.len()), (7, rows.len() + 1));
+        assert!(map.rows().map(RowRef::into_row).eq(seen));
     }
 }
