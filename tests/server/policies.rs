@@ -81,7 +81,8 @@ fn the_file_is_compacted_and_replaced_when_it_was_deleted() {
 fn a_large_file_loses_no_change_when_it_is_compacted_or_its_nodes_are_replaced() {
     let dir = Scratch::new();
     let mut server = start(dir.path(), "");
-    let len = || fs::metadata(dir.path().join("nodes.conf")).unwrap().len();
+    let changes =
+        || fs::read_to_string(dir.path().join("nodes.conf")).unwrap().matches("change begin").count();
     for round in 1..=4 {
         let mut client = server.connect();
         for (command, count) in [
@@ -95,12 +96,12 @@ fn a_large_file_loses_no_change_when_it_is_compacted_or_its_nodes_are_replaced()
         ] {
             all_succeed(&mut client, 0..count, &command);
         }
+        // Each round appends over 30,000 rows, which outgrow the table.
+        wait_until("the file is compacted", || changes() < 25_000);
         let before = definitions(&server);
-        let written = len();
         kill(server);
         server = start(dir.path(), "");
         assert!(definitions(&server) == before, "round {round}");
-        assert!(written < len() * 5 / 2, "{written} bytes for a table of {}", len());
     }
 }
 
