@@ -76,6 +76,11 @@ impl Engine {
         for work in ALL {
             (work.go_on)(self, out);
         }
+        for (sender, message) in self.features.joining.take_deferred() {
+            if let Some(sender) = self.store.nodes.find_member(&sender) {
+                self.delivery_message(sender, message, out);
+            }
+        }
         self.deliver_events(out);
         self.plan_work();
     }

@@ -74,9 +74,11 @@ pub use api::schedule::{
     timing::TimingError,
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
+pub(crate) use cluster::UnresolvedSeeds;
 pub(crate) use router::inbox::step_notices;
 #[doc(hidden)]
-pub use router::membership::prepare_to_stop;
+pub use router::membership::{is_starting, prepare_to_stop};
+pub(crate) use router::membership::{lacks_seeds, set_unresolved_seeds};
 pub(crate) use runtime::effort::Effort;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
@@ -157,7 +159,8 @@ impl Engine {
     pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
         self.store.rt.now = self.store.rt.now.max(now);
         let began = self.store.rt.effort;
-        for _ in 0..TIMERS_PER_ADVANCE {
+        let timers = if self.features.joining.holds_jobs() { 0 } else { TIMERS_PER_ADVANCE };
+        for _ in 0..timers {
             let Some(job) = self.store.wheel.pop_due(&mut self.store.jobs, self.store.rt.now) else { break };
             timers::on_timer(&mut self.store, &mut self.replicator, job, out);
             if self.store.rt.events.len() >= EVENTS_PER_ADVANCE || self.store.rt.effort.is_spent_since(began)
@@ -177,7 +180,8 @@ impl Engine {
     /// When [`Engine::advance`] must be called at the latest; exact or early, never late.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let work = (!self.store.rt.work_at.is_never()).then_some(self.store.rt.work_at);
-        [self.store.wheel.next_deadline(), work, self.store.next_idle_check()].into_iter().flatten().min()
+        let timer = self.store.wheel.next_deadline().filter(|_| !self.features.joining.holds_jobs());
+        [timer, work, self.store.next_idle_check()].into_iter().flatten().min()
     }
 
     /// How many jobs this node knows, in any state. A leaving node also counts the outcomes and released jobs that it has yet
@@ -219,7 +223,8 @@ impl Engine {
 
     /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
     pub fn looks_for_nodes(&self) -> bool {
-        self.store.nodes.is_alone() || self.store.nodes.misses_members()
+        let nodes = &self.store.nodes;
+        nodes.is_alone() || nodes.misses_members() || u64::from(nodes.default_replicate()) > nodes.size()
     }
 
     /// This node's identity.

@@ -7,6 +7,7 @@ mod accept;
 mod allocator;
 mod aof;
 mod audit;
+mod barrier;
 mod bus;
 mod certificates;
 mod client;
@@ -60,7 +61,7 @@ use rand::rngs::SysRng;
 use crate::bus::NodesConf;
 use crate::command::{CommandTable, RenameError};
 use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
-use crate::engine::{Engine, Seed};
+use crate::engine::{self, Engine, Seed, UnresolvedSeeds};
 use crate::types::{Millis, NodeId, UnixMillis};
 use bus::{BusListener, Resolver};
 use clock::Clock;
@@ -162,6 +163,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     server.load_certificates(&server.config.clone()).map_err(ServeError::Secret)?;
     server.open_audit_log().map_err(ServeError::Secret)?;
     server.start_users().map_err(ServeError::Secret)?;
+    server.follow_barrier();
     server.open_http();
     run_loop(server, &start_dir)
 }
@@ -253,7 +255,9 @@ fn assemble(
             NodesConf::alone(me, config.client_port())
         }
     };
-    let engine = Engine::new(config.engine(), &nodes, Seed(seed), now);
+    let mut engine = Engine::new(config.engine(), &nodes, Seed(seed), now);
+    let count = config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
+    engine::set_unresolved_seeds(&mut engine, UnresolvedSeeds { count, is_pending: count > 0 });
     // Even if nothing has changed: that it cannot be saved is better known now than when something has.
     let saved = nodes_file.save_loaded(&nodes, now);
     saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;

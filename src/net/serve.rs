@@ -211,7 +211,7 @@ impl Server {
             }
             match reader.next(rest) {
                 Ok(Next::Request { .. })
-                    if (self.paused_until.is_some() || self.spill.throttles())
+                    if (self.paused_until.is_some() || self.spill.throttles() || self.is_starting())
                         && self.waits(slot, &reader.args(rest)) =>
                 {
                     return Ran::Held { at };
@@ -240,14 +240,16 @@ impl Server {
         !client.blocked && has_room && client.closing == Closing::No && self.ending.is_none()
     }
 
-    /// Whether the next request must wait until the pause of all clients is over, or until bodies have moved to disk.
+    /// Whether the next request must wait until the pause of all clients is over, bodies have moved to disk, or the
+    /// start barrier has opened.
     #[cold]
     fn waits(&mut self, slot: u32, args: &Args<'_>) -> bool {
-        let waits = resolve(&self.commands, args).is_ok_and(if self.paused_until.is_some() {
-            CommandSpec::waits_for_pause
-        } else {
-            CommandSpec::brings_bodies
-        });
+        let waits = self.is_starting()
+            || resolve(&self.commands, args).is_ok_and(if self.paused_until.is_some() {
+                CommandSpec::waits_for_pause
+            } else {
+                CommandSpec::brings_bodies
+            });
         self.clients.acting(slot).held_by_pause = waits;
         waits
     }

@@ -76,6 +76,8 @@ pub(crate) struct Server {
     pub(super) scratch: Box<[u8]>,
     /// Requests about jobs and queues are held back until then (CLIENT PAUSE).
     pub(super) paused_until: Option<UnixMillis>,
+    /// The start barrier was closed when it was last looked at.
+    pub(super) holds_clients: bool,
     next_housekeeping: UnixMillis,
     next_memory_report: UnixMillis,
     pub(super) slack: Slack,
@@ -176,6 +178,7 @@ impl Server {
             hears_peers,
             scratch: vec![0; READ_BUFFER].into_boxed_slice(),
             paused_until: None,
+            holds_clients: false,
             next_housekeeping: now,
             next_memory_report: now,
             slack: Slack::default(),
@@ -237,6 +240,7 @@ impl Server {
             self.nodes_file.go_on(&self.engine, self.now);
         }
         self.end_pause();
+        self.follow_barrier();
         self.answer_guessers();
         self.housekeeping();
         self.walk_on();

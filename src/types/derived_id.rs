@@ -53,6 +53,13 @@ impl JobId {
     }
 }
 
+impl JobId {
+    /// False if the ID is random. Those that are computed tell the longest time to live.
+    pub(crate) fn may_be_derived(&self) -> bool {
+        self.ttl_minutes() | 1 == u16::MAX
+    }
+}
+
 /// Stands for a key of a queue wherever only equality counts: 16 bytes of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyMark(pub [u8; 16]);

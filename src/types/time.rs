@@ -24,6 +24,9 @@ impl Millis {
 pub struct UnixMillis(pub u64);
 
 impl UnixMillis {
+    /// No job is created this late: in the year 2286.
+    #[cfg(feature = "server")]
+    pub(crate) const LIMIT: UnixMillis = UnixMillis(10_000_000_000_000);
     /// Later than every real instant: "never".
     pub const NEVER: UnixMillis = UnixMillis(u64::MAX);
 

@@ -258,6 +258,8 @@ fn a_node_that_is_no_member_for_the_others_knows_it_and_takes_no_jobs() {
     let late = full.add_node(2, settings);
     let control = seeds(&full, &[crowded]);
     full.control(late, control);
+    // Its seed does not answer its probes.
+    full.run(Millis(1500));
     assert!(takes_jobs(&mut full, late), "nobody has refused it yet");
     full.run(Millis(7000));
     assert!(full.info(late).refused && !full.info(crowded).refused);

@@ -92,16 +92,34 @@ fn the_end_of_a_job_sets_its_key_free_at_every_node_but_not_within_its_window() 
 }
 
 #[test]
-fn two_sides_of_a_cut_make_the_same_job_within_a_minute() {
+fn each_side_of_a_partition_runs_its_own_job() {
     let mut net = Net::cluster(2);
     net.cut(0, 1);
     net.cut(1, 0);
     net.wear_out();
     net.run(Millis(40_000));
-    let add = "ADDJOB q body 2000 REPLICATE 1 RETRY 60 DEDUP k";
-    let (one, other) = (net.tell(0, add), net.tell(1, add));
-    let answer = net.await_answer(0, one, Millis(2000)).expect("an answer");
-    assert_eq!(Some(answer), net.await_answer(1, other, Millis(2000)));
+    let jobs = [0, 1].map(|place| net.add_job(place, "ADDJOB q body 2000 REPLICATE 1 RETRY 60 DEDUP k"));
+    assert_eq!(net.take(0, "q").as_ref(), Some(&jobs[0]));
+    net.say(0, &format!("ACKJOB {}", jobs[0]));
+    net.heal();
+    net.run(Millis(10_000));
+    assert_eq!(net.take(1, "q").as_ref(), Some(&jobs[1]));
+    assert_ne!(jobs[0], jobs[1]);
+}
+
+#[test]
+fn a_job_does_not_get_the_id_of_one_that_ended_at_a_stalled_node() {
+    let mut net = Net::cluster(3);
+    let first = net.add_job(0, "ADDJOB q 1 2000 DEDUP k REPLICATE 1");
+    net.take(0, "q");
+    net.say(0, &format!("ACKJOB {first}"));
+    net.freeze(0);
+    let client = net.tell(2, "ADDJOB q 2 2000 DEDUP k REPLICATE 2");
+    let reply = net.await_answer(2, client, Millis(1500)).expect("a reply");
+    net.thaw(0);
+    net.run(Millis(5000));
+    assert_ne!(reply[1..], first);
+    assert_eq!(net.take(2, "q").as_deref(), Some(&reply[1..]));
 }
 
 #[test]

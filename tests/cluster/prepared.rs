@@ -38,3 +38,37 @@ fn after_the_commit_the_other_holders_wait_for_the_retry_time_and_not_for_the_ne
     net.run(Millis(7000));
     assert_eq!(net.take(0, "q"), Some(job));
 }
+
+#[test]
+fn a_rollback_leaves_the_job_of_another_transaction_with_the_same_key() {
+    for (nodes, rolled_back) in [(1, 0), (1, 1), (3, 0), (3, 1)] {
+        let mut net = Net::cluster(nodes);
+        let places = [0, nodes - 1];
+        let jobs = places.map(|place| net.add_job(place, "ADDJOB q x 0 PREPARED 1m DEDUP k"));
+        let committed = 1 - rolled_back;
+        assert_eq!(net.say(places[rolled_back], &format!("CANCEL {}", jobs[rolled_back])), ":1");
+        net.run(Millis(10));
+        assert_eq!(net.say(places[committed], &format!("ENQUEUE {}", jobs[committed])), ":1");
+        assert_eq!(net.take(places[committed], "q").as_ref(), Some(&jobs[committed]));
+    }
+}
+
+#[test]
+fn of_two_committed_transactions_with_the_same_key_the_first_runs() {
+    let mut net = Net::cluster(3);
+    let jobs = [0, 2].map(|place| net.add_job(place, "ADDJOB q x 0 PREPARED 1m DEDUP k"));
+    for job in jobs.iter().rev() {
+        assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+    }
+    net.run(Millis(100));
+    assert_eq!([net.take(1, "q"), net.take(1, "q")], [Some(jobs[1].clone()), None]);
+    assert_eq!(net.holders(&jobs[0]), 0);
+}
+
+#[test]
+fn a_repeated_chain_prepares_one_job() {
+    let mut net = Net::cluster(3);
+    let first = net.add_job(0, "ADDJOB q one 1000");
+    let chain = format!("ACKJOB {first} THEN ADDJOB next two 1000 PREPARED 1m");
+    assert_eq!(net.add_job(0, &chain), net.add_job(1, &chain));
+}

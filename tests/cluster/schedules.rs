@@ -106,7 +106,7 @@ fn after_a_stop_of_all_nodes_missed_times_are_dealt_with_as_the_schedule_says() 
 }
 
 #[test]
-fn two_sides_of_a_cut_add_the_same_job() {
+fn each_side_of_a_partition_adds_a_job_with_its_own_id() {
     let mut net = Net::cluster(2);
     net.say(0, &BEAT.replace("RETRY", "REPLICATE 1 RETRY"));
     net.run(Millis(1000));
@@ -115,8 +115,8 @@ fn two_sides_of_a_cut_add_the_same_job() {
     net.wear_out();
     net.run(Millis(100_000));
     let ids: Vec<String> = (0..2).map(|place| net.say(place, "QPEEK q 1")).collect();
-    assert!(ids[0].contains("D-"), "{ids:?}");
-    assert_eq!(ids[0], ids[1]);
+    assert!(ids.iter().all(|id| id.contains("D-")), "{ids:?}");
+    assert_ne!(ids[0], ids[1]);
 }
 
 #[test]

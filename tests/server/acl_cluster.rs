@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use disque::resp::Value;
 
 use crate::acl::{all_text, is_denied, log_in};
-use crate::support::{Scratch, Server};
-use crate::tools::{info_number, launch, text, wait_until, words};
+use crate::support::{Connection, Scratch, Server, free_port};
+use crate::tools::{freeze, info_number, launch, text, wait_until, words};
 
 const CLOSED: &str = "--cluster-secret 0123456789abcdef";
 
@@ -135,4 +135,36 @@ fn the_id_of_a_job_of_others_is_worth_nothing_at_a_node_without_a_copy() {
         is_denied(&reply)
     });
     wait_until("its own result comes", || all_text(&tenant.run(&format!("WAITJOB {own}"))).contains("shown"));
+}
+
+#[test]
+fn a_restarted_node_serves_nobody_before_it_knows_what_it_has_missed() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let http_port = free_port();
+    let args = format!("{CLOSED} --appendonly yes --appendfsync always --http-port {http_port}");
+    let (first, second) = (node(&dirs[0], CLOSED), node(&dirs[1], &args));
+    join(&first, &second);
+    ok(&first, "ACL SETUSER ann on >secret ~* +@all");
+    wait_for_users(&second, "ann default");
+    let add = |queue| text(&second.connect().run(&format!("ADDJOB {queue} x 0 REPLICATE 1")));
+    let [cancelled, ..] = ["cancelled", "purged", "paused"].map(add);
+    drop(second);
+    for command in
+        ["ACL DELUSER ann", &format!("CANCEL {cancelled}"), "QPURGE purged", "PAUSE paused out bcast"]
+    {
+        assert!(!matches!(first.connect().run(command), Value::Error(_)), "{command}");
+    }
+    // The requests are there before the peer can answer.
+    let frozen = freeze(&first);
+    let dir = dirs[1].path().to_str().expect("the path is text");
+    let second = Server::start(&args.split(' ').chain(["--dir", dir]).collect::<Vec<_>>());
+    let (mut ann, mut worker, mut browser) =
+        (second.connect(), second.connect(), Connection::open(http_port));
+    ann.send(&["AUTH", "ann", "secret"]);
+    worker.send(&["GETJOB", "NOHANG", "FROM", "cancelled", "purged", "paused"]);
+    browser.send_raw(b"GET /metrics HTTP/1.0\r\nAuthorization: Bearer ann:secret\r\n\r\n");
+    drop(frozen);
+    assert!(matches!(ann.reply(), Value::Error(text) if text.starts_with(b"WRONGPASS")));
+    assert_eq!(worker.reply(), Value::NullArray);
+    assert!(browser.rest().starts_with(b"HTTP/1.0 401"));
 }

@@ -207,6 +207,31 @@ fn nodes_join_by_seeds_of_which_one_is_a_name_and_one_themselves() {
 }
 
 #[test]
+fn a_new_node_whose_seeds_do_not_resolve_confirms_no_job_with_one_replica() {
+    // A label of 64 characters is refused without asking a name server.
+    let seeds = format!("--cluster-seeds {}:7711 127.0.0.1:PORT", "n".repeat(64));
+    let mut new = Node::start(&seeds);
+    for _ in 0..2 {
+        assert!(matches!(new.run("ADDJOB q x 0"), Value::Error(text) if text.starts_with(b"NOREPL")));
+        new.kill();
+        new.server = run(new.dir.path(), &seeds);
+    }
+    let nodes = [new, Node::start(""), Node::start("")];
+    let meet = |other: &Node| nodes[0].run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port()));
+    meet(&nodes[1]);
+    wait_until_joined(&nodes[..2]);
+    assert!(text(&nodes[0].run("ADDJOB q x 0")).starts_with("D-"));
+    meet(&nodes[2]);
+    wait_until("the job has a third replica", || info(&mut nodes[2].connect(), "registered_jobs") == "1");
+}
+
+#[test]
+fn a_node_that_is_its_only_seed_takes_jobs() {
+    let node = Node::start("--cluster-seeds localhost:PORT");
+    wait_until("it has met itself", || matches!(node.run("ADDJOB q x 0"), Value::Status(_)));
+}
+
+#[test]
 fn a_node_that_was_killed_is_found_again_at_another_port() {
     let mut nodes = cluster(3, "");
     let old_port = nodes[1].port();

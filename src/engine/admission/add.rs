@@ -35,7 +35,7 @@ pub(crate) fn add(
     out: &mut Effects,
 ) {
     match admit::admit(store, replicator, spec, origin) {
-        Ok(draft) => replicator.create(store, draft, then, out),
+        Ok(draft) => _ = replicator.create(store, draft, then, out),
         Err(refusal) => replicator.not_created(store, then, refusal, out),
     }
 }

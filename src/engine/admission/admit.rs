@@ -27,7 +27,7 @@ use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limit
 #[derive(Debug)]
 pub(crate) struct Spec<'a> {
     pub(crate) job: AddJob<'a>,
-    /// The ID of a unique or derived job; others get a new one.
+    /// The ID of a derived job; others get a new one.
     pub(crate) id: Option<JobId>,
     /// The job from which it follows. If the body of that job is spilled, the new job gets the same reference.
     pub(crate) source: Option<JobIndex>,
@@ -92,8 +92,9 @@ pub(crate) fn admit(
     if origin.obeys_limits() && (has_limit || policy.pause.input) {
         check_queue(store, replicator, &job, name, &policy, batch)?;
     }
+    let mut targets_purged_until = None;
     if policy.says_more {
-        targets::add_targets(store, &mut job, &policy, origin, &mut terms)?;
+        targets_purged_until = targets::add_targets(store, &mut job, &policy, origin, &mut terms)?;
         if origin.obeys_limits() {
             store.check_memory_for(&job.extras, usage_of(&job, batch))?;
         }
@@ -107,11 +108,12 @@ pub(crate) fn admit(
         // The queue keeps its policy at hand, and with it the parsed filters.
         store.queues.open(queue, store.rt.now);
     }
+    let ctime = source.map(|source| derived_ctime(store, source, queue, origin));
     Ok(Draft {
         id,
         holders: source.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
         queue,
-        ctime: source.map(|source| derived_ctime(store, source, origin)),
+        ctime: ctime.max(targets_purged_until.and_then(|until| store.ctime_after_purge(queue, until))),
         reserves_room: has_limit && job.delay.is_zero(),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
@@ -211,9 +213,13 @@ fn derived_terms(store: &Store, terms: Terms, policy: &Policy, source: JobIndex)
 /// A fanned-out job keeps the place of its source in the order of creation. Other derived jobs come after their source,
 /// whatever the clock of this node says.
 #[cold]
-fn derived_ctime(store: &mut Store, source: JobIndex, origin: Origin) -> Ctime {
-    let ctime = store.jobs[source].ctime;
-    if origin == Origin::FanOut { ctime } else { store.new_ctime().max(Ctime(ctime.0.saturating_add(1))) }
+fn derived_ctime(store: &mut Store, source: JobIndex, queue: QueueId, origin: Origin) -> Ctime {
+    let (ctime, from) = (store.jobs[source].ctime, store.jobs[source].queue);
+    match origin {
+        Origin::FanOut => ctime,
+        _ if store.is_dated_ahead(from) => store.new_ctime(queue),
+        _ => store.new_ctime(queue).max(Ctime(ctime.0.saturating_add(1))),
+    }
 }
 
 #[inline(always)]

@@ -10,12 +10,14 @@ use crate::engine::store::derived::is_derived;
 use crate::engine::store::policy::map::QueuePolicy;
 use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
-use crate::types::{Millis, Span32};
+use crate::types::{Millis, Span32, UnixMillis};
 
 /// After what time without a sign of the node that added it another holder fans a job out.
 const FAN_OUT_AGAIN: Millis = Millis(2000);
 
 /// If the job's queue is a topic, notes the bound queues that get the job, and raises its terms to what they ask for.
+///
+/// Returns their last purge, which the job must come after: the bound jobs inherit its creation time.
 #[cold]
 #[inline(never)]
 pub(super) fn add_targets(
@@ -24,9 +26,9 @@ pub(super) fn add_targets(
     policy: &QueuePolicy,
     origin: Origin,
     terms: &mut Terms,
-) -> Result<(), Refusal> {
+) -> Result<Option<UnixMillis>, Refusal> {
     if !policy.is_topic() {
-        return Ok(());
+        return Ok(None);
     }
     // A status check that is redriven is still one.
     let origin = if origin == Origin::Move && is_derived(&job.extras) { Origin::StatusCheck } else { origin };
@@ -35,13 +37,14 @@ pub(super) fn add_targets(
     let lists: Vec<Vec<&[u8]>> = followed.map(|bindings| bindings.queues_for(&job.extras)).collect();
     if lists.is_empty() {
         job.extras.set(STAYS, b"");
-        return Ok(());
+        return Ok(None);
     }
     let is_at_most_once = terms.retry.is_zero();
     if is_at_most_once && matches!(origin, Origin::Client | Origin::Replay) {
         return Err(Refusal::TopicAtMostOnce);
     }
     let (mut targets, mut ttls, mut last_retry) = (Vec::new(), Vec::new(), None);
+    let mut purged_until = None;
     for (number, queue) in lists.iter().enumerate().flat_map(|(n, list)| list.iter().map(move |it| (n, *it)))
     {
         // A queue that several bindings let the job into gets it once.
@@ -50,6 +53,7 @@ pub(super) fn add_targets(
         }
         // The map is mostly smaller than the queues, and so more often in the cache.
         let bound = store.queues.policies.told(queue);
+        purged_until = purged_until.max(Some(bound.last_purge()));
         let has_own_ttl = job.ttl.is_none()
             && bound.ttl != policy.ttl
             && store.queues.policies.is_set(queue, PolicyField::Ttl);
@@ -81,5 +85,5 @@ pub(super) fn add_targets(
     if !is_at_most_once {
         terms.retry = Span32::new(FAN_OUT_AGAIN);
     }
-    Ok(())
+    Ok(purged_until)
 }

@@ -50,6 +50,7 @@ impl Cluster {
         self.drop_reports_of(node);
         self.table.update(node, |row| *row = Node::new(id, Standing::Forgotten, None, UnixMillis::NEVER));
         self.forgotten.remember(id, turn.now);
+        self.seeds.stop_counting();
         self.unsaved = true;
         self.events.push(Event::Forgotten(node));
         Ok(())

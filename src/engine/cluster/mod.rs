@@ -34,6 +34,7 @@ use node_table::{Address, Node, NodeTable, Standing};
 use seeds::Seeds;
 
 pub(crate) use gossip::Heartbeat;
+pub(crate) use seeds::UnresolvedSeeds;
 
 /// What happened to a member, as far as it matters to those who keep jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,10 +133,11 @@ impl Cluster {
                 tracing::error!(node = %line.id, "no room in the node table for this node of the last run");
             }
         }
+        let is_new = table.is_alone() && conf.forgotten.is_empty();
         Cluster {
             table,
             handshakes: Vec::new(),
-            seeds: Seeds::of_last_run(myself, now),
+            seeds: Seeds::of_last_run(myself, is_new, now),
             forgotten: Forgotten::new(&conf.forgotten, now),
             ip: None,
             ip_used: now,
@@ -192,13 +194,19 @@ impl Cluster {
         self.table.members().iter().any(|node| !self.table[node].answers())
     }
 
-    /// Whether the last attempt to connect has failed for every other node that is known.
-    pub(in crate::engine) fn is_isolated(&self) -> bool {
+    /// The members that answer, or to which no attempt to connect has failed yet.
+    pub(in crate::engine) fn maybe_up(&self) -> NodeSet {
+        let up = |node: &NodeIndex| self.table[*node].dial.failures == 0 || self.table[*node].answers();
         self.table
             .members()
             .iter()
-            .all(|node| self.table[node].dial.failures > 0 && !self.table[node].answers())
-            && self.handshakes.iter().all(|handshake| handshake.dial.failures > 0)
+            .filter(up)
+            .fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
+    }
+
+    /// Whether a handshake may soon make a member.
+    pub(in crate::engine) fn is_meeting(&self) -> bool {
+        self.has_untried_seeds() || self.handshakes.iter().any(|handshake| handshake.dial.failures == 0)
     }
 
     /// Whether nobody else is known.
@@ -289,8 +297,9 @@ impl Cluster {
         self.table.link_up(node)
     }
 
+    /// How many replicas a job gets if nothing says otherwise.
     pub(in crate::engine) fn default_replicate(&self) -> u16 {
-        self.table.default_replicate()
+        self.table.default_replicate(self.unmet_seeds())
     }
 
     /// Recounts what is kept twice, and looks whether links and addresses of handshakes have one owner each.

@@ -356,8 +356,8 @@ impl NodeTable {
         self.members.is_empty()
     }
 
-    pub(super) fn default_replicate(&self) -> u16 {
-        self.size.min(limits::DEFAULT_REPLICATE_MAX)
+    pub(super) fn default_replicate(&self, expected: u16) -> u16 {
+        self.size.saturating_add(expected).min(limits::DEFAULT_REPLICATE_MAX)
     }
 
     /// The row of an identity, this node's included.

@@ -4,6 +4,9 @@
 //! A seed is tried again and again, less and less often, until the node that is there is a member and answers. A seed that turns
 //! out to be this node, or one that was forgotten on purpose, is left alone. The address that this node had in its last run is
 //! tried as well while a member is missing: nodes that are restarted together may swap their addresses.
+//!
+//! A new node counts the seeds that it has not met as members that are down, so that its jobs get the replicas of the cluster
+//! that it is to join.
 
 use rand::Rng as _;
 use std::net::SocketAddr;
@@ -34,20 +37,57 @@ pub(super) struct Seeds {
     former: Option<Seed>,
     next_try: UnixMillis,
     tries: u32,
+    /// The names that stand for no address yet.
+    unresolved: UnresolvedSeeds,
+    /// This node started without members, and nobody has removed one.
+    is_new: bool,
+    /// How many seeds a new node has yet to meet.
+    unmet: u16,
+}
+
+/// The names of `cluster-seeds` whose addresses are not known.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UnresolvedSeeds {
+    pub(crate) count: u16,
+    /// Some have not been looked up yet.
+    pub(crate) is_pending: bool,
 }
 
 impl Seeds {
     pub(super) fn none() -> Seeds {
-        Seeds { list: Vec::new(), former: None, next_try: UnixMillis::NEVER, tries: 0 }
+        Seeds {
+            list: Vec::new(),
+            former: None,
+            next_try: UnixMillis::NEVER,
+            tries: 0,
+            unresolved: UnresolvedSeeds::default(),
+            is_new: false,
+            unmet: 0,
+        }
     }
 
     /// No seeds but the address that a node table tells of its owner.
-    pub(super) fn of_last_run(myself: &NodeLine, now: UnixMillis) -> Seeds {
+    pub(super) fn of_last_run(myself: &NodeLine, is_new: bool, now: UnixMillis) -> Seeds {
         let address = myself.ip.and_then(|ip| Address::new(ip, myself.port, myself.bus_port));
         let former = address.map(|address| Seed { address, met: None });
         // Most often all nodes are where they were, and found before this is over.
         let next_try = if former.is_some() { now + RETRY.delay(0_u8) } else { UnixMillis::NEVER };
-        Seeds { former, next_try, ..Seeds::none() }
+        Seeds { former, next_try, is_new, ..Seeds::none() }
+    }
+
+    /// A member was removed on purpose, so the seeds no longer tell the size of the cluster.
+    pub(super) fn stop_counting(&mut self) {
+        (self.is_new, self.unmet) = (false, 0);
+    }
+
+    fn count_unmet(&mut self) {
+        // A name may stand for an address in each family, of which a node listens on one.
+        let has_answered =
+            |is_ipv4| self.list.iter().any(|seed| seed.met.is_some() && seed.address.ip.is_ipv4() == is_ipv4);
+        let counts = |is_ipv4: bool| has_answered(is_ipv4) || !has_answered(!is_ipv4);
+        let unmet =
+            self.list.iter().filter(|seed| seed.met.is_none() && counts(seed.address.ip.is_ipv4())).count();
+        self.unmet = if self.is_new { self.unresolved.count.saturating_add(unmet as u16) } else { 0 };
     }
 
     /// Where this node was in its last run.
@@ -73,6 +113,7 @@ impl Seeds {
         for seed in self.list.iter_mut().chain(&mut self.former).filter(|seed| seed.address == address) {
             seed.met = Some(id);
         }
+        self.count_unmet();
     }
 }
 
@@ -86,12 +127,32 @@ impl Cluster {
                 continue;
             };
             let before = self.seeds.list.iter().find(|old| old.address == address);
-            let met = before.and_then(|old| old.met);
+            let member = self.table.members().iter().find(|node| self.table[*node].address == Some(address));
+            let met = before.and_then(|old| old.met).or(member.map(|node| self.table.id(node)));
             if list.len() < MAX_SEEDS && !list.iter().any(|other| other.address == address) {
                 list.push(Seed { address, met });
             }
         }
-        self.seeds = Seeds { list, former: self.seeds.former, next_try: turn.now, tries: 0 };
+        (self.seeds.list, self.seeds.next_try, self.seeds.tries) = (list, turn.now, 0);
+        self.seeds.count_unmet();
+    }
+
+    pub(in crate::engine) fn set_unresolved_seeds(&mut self, unresolved: UnresolvedSeeds) {
+        self.seeds.unresolved = unresolved;
+        self.seeds.count_unmet();
+    }
+
+    /// How many seeds this node has yet to meet, if it is new.
+    #[inline]
+    pub(in crate::engine) fn unmet_seeds(&self) -> u16 {
+        self.seeds.unmet
+    }
+
+    /// Whether there are seeds that this node, which is new, has not even tried.
+    pub(in crate::engine) fn has_untried_seeds(&self) -> bool {
+        self.seeds.unmet > 0
+            && (self.seeds.unresolved.is_pending
+                || (self.seeds.tries == 0 && self.seeds.next_deadline().is_some()))
     }
 
     /// Begins a handshake with every seed that is not known, when it is time to.

@@ -1,11 +1,12 @@
-//! A node that has just joined or restarted holds new jobs back until it knows the cluster's members and policies.
+//! The start barrier: a node that has just joined or restarted serves no client until it knows what it has missed.
 //!
-//! Otherwise it would ignore pauses, limits and bindings, choose too few replicas, and look for keys at too few nodes.
-//! Schedules and acknowledgements of unknown jobs wait too, and deletions of policies apply to values that are yet to come.
+//! That is the cluster's members, users and policies, and the ends of its jobs. Otherwise it would let deleted users in, deliver
+//! jobs that are cancelled, purged or paused, and choose too few replicas. The driver holds its clients back. The engine holds
+//! back new jobs and schedules, and after a restart the timers of jobs and the requests of other nodes for them.
 //!
 //! It probes its peers. A reply proves that the peer takes it for a member, and says how many nodes the peer reaches. Then
-//! it asks for the policies and probes again: that reply arrives behind them. A new member needs it from every peer, a
-//! restarted one from any. It goes on with what it knows if it can connect to nobody, or after [`LONGEST_WAIT`].
+//! it asks for the policies and probes again: that reply arrives behind them and behind the ends (`catch_up.rs`). It needs this
+//! from every peer, except those that refuse its connection or are silent for [`SILENCE`].
 
 use std::collections::VecDeque;
 
@@ -18,9 +19,11 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::replication::copy;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
-const LONGEST_WAIT: Millis = Millis(1000);
+const SILENCE: Millis = Millis(1000);
+/// The most messages that are held back. Their senders repeat the others.
+const MAX_DEFERRED: usize = 10_000;
 /// A peer ignores probes until its own handshake is done.
 const PROBE_EVERY: Millis = Millis(10);
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
@@ -31,6 +34,7 @@ pub(crate) struct Joining {
     wait: Option<Wait>,
     held: VecDeque<Held>,
     held_bytes: usize,
+    deferred: Vec<(NodeId, Message<'static>)>,
     /// A lone node waits for its first handshake only: its seeds may never answer.
     has_waited: bool,
 }
@@ -44,10 +48,14 @@ struct Held {
 
 #[derive(Debug)]
 struct Wait {
+    /// It ends then, unless a peer that is still sending answers before.
     until: UnixMillis,
+    began: UnixMillis,
+    /// When the peers that have not sent everything are asked again, in case a link has lost the request.
+    repeat_at: UnixMillis,
     probe_at: UnixMillis,
     is_new_member: bool,
-    /// The peers that were asked for their policies, and those whose policies have come.
+    /// The peers that were asked for their policies, and those that have sent everything.
     asked: NodeSet,
     synced: NodeSet,
     /// The most nodes that any peer reaches.
@@ -61,20 +69,39 @@ impl Joining {
         self.wait.is_some()
     }
 
+    /// Whether jobs must stay as they are, since they may have ended while this node was down.
+    #[inline]
+    pub(crate) fn holds_jobs(&self) -> bool {
+        self.wait.as_ref().is_some_and(|wait| !wait.is_new_member)
+    }
+
+    /// Holds back a message by which a peer may ask for jobs.
+    pub(crate) fn defer(&mut self, sender: NodeId, message: &Message<'_>) {
+        if self.deferred.len() < MAX_DEFERRED {
+            self.deferred.push((sender, message.to_static()));
+        }
+    }
+
+    /// The messages that were held back, once the wait is over.
+    pub(crate) fn take_deferred(&mut self) -> Vec<(NodeId, Message<'static>)> {
+        if self.is_waiting() { Vec::new() } else { std::mem::take(&mut self.deferred) }
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.wait.as_ref().map(|wait| wait.probe_at.min(wait.until))
     }
 
     /// This node has started, and its node table may name members.
     pub(crate) fn node_started(&mut self, store: &mut Store) {
-        if !store.nodes.is_alone() {
-            self.begin(store, false);
+        if !store.nodes.is_alone() || store.nodes.has_untried_seeds() {
+            self.begin(store, store.nodes.is_alone());
         }
     }
 
     /// This node was alone before the last change of its node table.
     pub(crate) fn was_alone(&mut self, store: &mut Store) {
-        if !store.nodes.is_alone() || (store.nodes.known() > 1 && !self.has_waited) {
+        let may_join = store.nodes.known() > 1 || store.nodes.has_untried_seeds();
+        if !store.nodes.is_alone() || (may_join && !self.has_waited) {
             self.begin(store, true);
         }
     }
@@ -83,9 +110,11 @@ impl Joining {
         let (now, none) = (store.rt.now, NodeSet::EMPTY);
         // Held requests keep their deadline.
         let earlier = self.wait.as_ref().filter(|_| !self.held.is_empty());
-        let until = earlier.map_or(now + LONGEST_WAIT, |wait| wait.until);
+        let until = earlier.map_or(now + SILENCE, |wait| wait.until);
         self.wait = Some(Wait {
             until,
+            began: now,
+            repeat_at: now + SILENCE,
             probe_at: now,
             is_new_member,
             asked: none,
@@ -159,17 +188,15 @@ impl Joining {
     ) {
         let Some(wait) = &mut self.wait else { return };
         wait.reached_by_peers = wait.reached_by_peers.max(reached);
+        if !wait.synced.contains(sender) {
+            let latest = wait.began + store.rt.settings.node_timeout;
+            wait.until = wait.until.max(latest.min(store.rt.now + SILENCE));
+        }
         if follows_policies && wait.asked.contains(sender) {
             wait.synced.insert(sender);
         } else if !wait.asked.contains(sender) {
             wait.asked.insert(sender);
-            gossip::ask_for_policies(store, sender, out);
-            store.send_extension(
-                NodeSet::only(sender),
-                NO_JOB,
-                &Extension::Probe { follows_policies: true },
-                out,
-            );
+            ask_for_everything(store, sender, out);
         }
         if wait.is_over(store) {
             wait.probe_at = store.rt.now;
@@ -180,22 +207,22 @@ impl Joining {
 
 impl Wait {
     fn is_over(&self, store: &Store) -> bool {
-        if store.nodes.is_isolated() {
-            return true;
+        let maybe_up = store.nodes.maybe_up();
+        if maybe_up.is_empty() {
+            return !store.nodes.is_meeting();
         }
         // Older versions cannot be probed.
-        let able = store.nodes.reachable().intersection(store.nodes.those_maybe_with(Features::EXTENSIONS));
-        if !self.is_new_member {
-            return able.is_empty() || !self.synced.is_empty();
-        }
-        !store.nodes.is_alone()
-            && self.synced.contains_all(able)
-            && store.nodes.reachable().len() >= self.reached_by_peers
+        self.synced.contains_all(maybe_up.intersection(store.nodes.those_maybe_with(Features::EXTENSIONS)))
+            && (!self.is_new_member || store.nodes.reachable().len() >= self.reached_by_peers)
     }
 
-    fn probe(&self, store: &mut Store, out: &mut Effects) {
-        let unasked = store.nodes.linked().without(self.asked);
-        store.send_extension(unasked, NO_JOB, &Extension::Probe { follows_policies: false }, out);
+    fn probe(&mut self, store: &mut Store, out: &mut Effects) {
+        let awaited = store.nodes.linked().without(self.synced);
+        store.send_extension(awaited, NO_JOB, &Extension::Probe { follows_policies: false }, out);
+        if self.repeat_at <= store.rt.now {
+            self.repeat_at = store.rt.now + SILENCE;
+            awaited.intersection(self.asked).iter().for_each(|peer| ask_for_everything(store, peer, out));
+        }
         if self.is_new_member && store.nodes.known() <= u64::from(self.reached_by_peers) {
             // Each PONG names a few members.
             let peer = self.asked.iter().next().map_or(NodeSet::EMPTY, NodeSet::only);
@@ -204,8 +231,7 @@ impl Wait {
     }
 }
 
-/// A node that has just joined or restarted probes this one.
-pub(crate) fn answer_probe(store: &mut Store, sender: NodeIndex, follows_policies: bool, out: &mut Effects) {
-    let reply = Extension::ProbeReply { follows_policies, reached: store.nodes.reachable().len() };
-    store.send_extension(NodeSet::only(sender), NO_JOB, &reply, out);
+fn ask_for_everything(store: &mut Store, peer: NodeIndex, out: &mut Effects) {
+    gossip::ask_for_policies(store, peer, out);
+    store.send_extension(NodeSet::only(peer), NO_JOB, &Extension::Probe { follows_policies: true }, out);
 }

@@ -61,6 +61,7 @@ impl FeatureSet {
             self.questions.next_deadline(),
             self.forwards.next_deadline(),
             self.joining.next_deadline(),
+            self.catch_ups.next_deadline(),
             self.bulk.next_deadline(),
             self.subscriptions.next_deadline(),
         ];
@@ -91,6 +92,7 @@ impl FeatureSet {
             request.run(|request| self.add(store, replicator, searches, client, request, out));
         }
         self.transfers.continue_transfers(store, out);
+        self.catch_ups.continue_catch_ups(store, &self.transfers, out);
         self.continue_chains(store, replicator, searches, out);
         self.bulk.continue_bulk(store, replicator, out);
         self.subscriptions.look_at_subscriptions(store, replicator, &mut self.bulk, out);

@@ -2,6 +2,7 @@
 
 pub(crate) mod adding;
 pub(crate) mod bulk;
+mod catch_up;
 pub(crate) mod dead_letter;
 pub(crate) mod fencing;
 pub(crate) mod history;
@@ -50,6 +51,7 @@ pub(crate) struct FeatureSet {
     pub(crate) resumption: Resumption,
     pub(crate) missed_bindings: MissedBindings,
     pub(crate) forwards: Forwards,
+    pub(crate) catch_ups: catch_up::CatchUps,
     pub(crate) joining: Joining,
     pub(crate) transfers: Transfers,
 }

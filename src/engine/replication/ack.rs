@@ -299,7 +299,7 @@ pub(crate) fn collect(store: &mut Store, index: JobIndex, out: &mut Effects) {
 }
 
 /// Tells some nodes that the job is acknowledged, and wants to hear that they know.
-pub(super) fn ask_for_ack(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+pub(crate) fn ask_for_ack(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
     let job = &store.jobs[index];
     let (id, delivered) = (job.id, job.holders());
     let (nodes_known, digest) = (delivered.len(), digest_of(store, delivered));
@@ -328,10 +328,8 @@ fn digest_of(store: &Store, nodes: NodeSet) -> u32 {
 /// ACKJOB of a job that this node does not know: others may know it, now or when they are back. A leaving node
 /// remembers the acknowledgement as well, until everybody has heard of it: nobody else would.
 fn ack_unknown(store: &mut Store, id: JobId, why: EndReason, out: &mut Effects) {
-    // The only holder of an at-most-once job may be away, and would deliver a cancelled job when it is back.
-    let may_miss_it = why != EndReason::Acknowledged
-        && (store.rt.is_joining || !store.nodes.acquainted().contains_all(store.nodes.members()));
-    if !id.is_at_least_once() && !may_miss_it {
+    // The only holder of an at-most-once job may miss the message, and would then deliver a cancelled job.
+    if !id.is_at_least_once() && why == EndReason::Acknowledged {
         return ack_unknown_once(store, id, why, out);
     }
     // Also if the job was removed here a moment ago: that does not prove that all holders know of its end.

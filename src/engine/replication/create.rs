@@ -19,20 +19,22 @@ impl Replicator {
     ///
     /// Inlined, since a draft is large: ADDJOB fills it in, and moves nothing.
     #[inline(always)]
-    pub(crate) fn create(&mut self, store: &mut Store, draft: Draft, then: Then, out: &mut Effects) {
+    pub(crate) fn create(&mut self, store: &mut Store, draft: Draft, then: Then, out: &mut Effects) -> JobId {
         let Draft { replicate, replication, kept_here, .. } = draft;
         let waiting = (needs_others(store, &draft) && replication != Replication::Async)
             .then(|| copy::wait_terms(store, then, &draft));
         let index = store.make(draft);
+        let id = store.jobs[index].id;
         if let Some(waiting) = waiting {
-            return self.wait_for_copies(store, index, waiting, replication, out);
+            self.wait_for_copies(store, index, waiting, replication, out);
+            return id;
         }
         if replication == Replication::OnDisk {
             store.hold_replies(Hold::Disk);
         }
-        let id = store.jobs[index].id;
         self.begin(store, index, replicate, kept_here, out);
         created(store, then, id, out);
+        id
     }
 
     /// A new job whose producer waits for no copies can be delivered at once.

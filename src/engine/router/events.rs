@@ -136,7 +136,7 @@ impl Engine {
     pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
         self.replicator.replication_hears(&mut self.store, event, out);
         self.delivery.delivery_hears(&mut self.store, event, out);
-        self.searches.admission_hears(&self.store, event);
+        self.searches.admission_hears(event);
         self.features.features_hear(&mut self.store, event, out);
     }
 

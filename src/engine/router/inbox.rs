@@ -221,7 +221,7 @@ impl Engine {
                 self.features.continue_chains(&mut self.store, &mut self.replicator, &mut self.searches, out);
             }
             Some(Extension::Probe { follows_policies }) => {
-                self.features.transfers.probed(&mut self.store, sender, follows_policies, out)
+                self.features.catch_ups.probed(&mut self.store, sender, follows_policies, out)
             }
             Some(Extension::ProbeReply { follows_policies, reached }) => self
                 .features
@@ -247,8 +247,11 @@ impl Engine {
     }
 
     /// Messages by which jobs reach their workers.
-    fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+    pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         match message {
+            Message::NeedJobs { .. } | Message::Match { .. } if self.features.joining.holds_jobs() => {
+                self.features.joining.defer(self.store.nodes.id(sender), &message)
+            }
             Message::AskNames { prefix } => self.delivery.ask_names(&mut self.store, sender, &prefix, out),
             Message::Names { prefix, names } => {
                 self.delivery.names_message(&mut self.store, &prefix, names, out)

@@ -11,7 +11,7 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{ClientId, LinkId, Via};
 use crate::engine::api::reply::{ClusterInfo, Refusal, Reply};
 use crate::engine::api::request::ClusterRequest;
-use crate::engine::cluster::{self, Cluster, Heartbeat, Turn};
+use crate::engine::cluster::{self, Cluster, Heartbeat, Turn, UnresolvedSeeds};
 use crate::engine::replication::arbitration;
 use crate::engine::runtime::Runtime;
 use crate::engine::runtime::event::Lifecycle;
@@ -23,6 +23,28 @@ use crate::types::{NodeId, NodeIndex, UnixMillis};
 pub fn prepare_to_stop(engine: &mut Engine, now: UnixMillis, out: &mut Effects) {
     engine.store.rt.now = engine.store.rt.now.max(now);
     arbitration::announce_leases(&mut engine.store, out);
+}
+
+/// Whether the node has just started or joined, and does not know yet what it has missed. The driver serves no client meanwhile.
+#[doc(hidden)]
+#[inline]
+pub fn is_starting(engine: &Engine) -> bool {
+    engine.store.rt.is_joining
+}
+
+/// Tells the engine of the seeds that [`Control::Seeds`](crate::engine::Control::Seeds) cannot name.
+pub(crate) fn set_unresolved_seeds(engine: &mut Engine, unresolved: UnresolvedSeeds) {
+    engine.store.nodes.set_unresolved_seeds(unresolved);
+    if engine.is_alone() {
+        engine.features.joining.was_alone(&mut engine.store);
+    }
+}
+
+/// Whether this node is new and has met none of its seeds, so that it refuses jobs with the default number of replicas.
+pub(crate) fn lacks_seeds(engine: &Engine) -> bool {
+    engine.is_alone()
+        && engine.store.nodes.unmet_seeds() > 0
+        && engine.store.rt.settings.default_replicate_min > 1
 }
 
 impl Engine {

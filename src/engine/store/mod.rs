@@ -6,6 +6,7 @@
 pub(crate) mod audit;
 pub(crate) mod claims;
 pub(crate) mod coordinators;
+mod creation_clock;
 pub(crate) mod derived;
 pub(crate) mod details;
 pub(crate) mod failures;
@@ -43,9 +44,10 @@ use crate::engine::cluster::Cluster;
 use crate::engine::runtime::Runtime;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
-use crate::types::{Ctime, Ended, UnixMillis};
+use crate::types::{Ended, UnixMillis};
 use claims::Claims;
 use coordinators::Coordinators;
+use creation_clock::CreationClock;
 use holders::NodeReferences;
 use job_scan::ScanSlots;
 use job_table::JobTable;
@@ -97,7 +99,7 @@ pub(crate) struct Store {
     in_phase: [u64; Phase::ALL.len()],
     ended: Ended,
     losses: Losses,
-    last_ctime: Ctime,
+    creation: CreationClock,
     restoring: Restoring,
     tenants: Tenants,
 }
@@ -132,7 +134,7 @@ impl Store {
             in_phase: [0; Phase::ALL.len()],
             ended: Ended::default(),
             losses: Losses::default(),
-            last_ctime: Ctime::default(),
+            creation: CreationClock::default(),
             restoring: Restoring::default(),
             tenants: Tenants::default(),
         };

@@ -330,10 +330,11 @@ impl Store {
         let (id, extras) = (job.id, self.jobs.extras_at(index));
         let is_waited_for = self.outcomes.is_watched(id);
         let tags = TagSet::of(extras);
-        // The next job with this key must not get the same ID. A tombstone would also end the replicas that DELJOB leaves.
-        if tags.has(KEY) && why == EndReason::Deleted {
+        // An ID that derives from a key must not be used again. A tombstone would also end the replicas that DELJOB leaves.
+        let is_from_key = tags.has(KEY) && id.may_be_derived();
+        if is_from_key && why == EndReason::Deleted {
             self.end_reasons.insert(with_reason(&id, why), self.rt.now);
-        } else if tags.has(KEY) {
+        } else if is_from_key {
             self.recently_removed.insert(id, self.rt.now);
         }
         if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, RESULT]) {
@@ -372,7 +373,7 @@ impl Store {
         // A job that ends before its commit leaves its key free.
         let extras = self.jobs.extras_at(index);
         let window = Millis(extras.number(WINDOW).filter(|_| extras.get(PREPARED).is_none())?);
-        Some((job.ctime.millis() + window).since(self.rt.now)).filter(|left| *left > Millis(0))
+        Some((job.ctime.millis() + window).since(self.rt.now).min(window)).filter(|left| *left > Millis(0))
     }
 
     /// Notes in the job's outcome which key it has, if that stays taken.

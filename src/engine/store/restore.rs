@@ -124,9 +124,7 @@ impl Store {
         let born = birth(image.id, image.expires_at).unwrap_or_default();
         self.restoring.reached = self.restoring.reached.max(born);
         let place = self.place_of(image.id);
-        if place == SlotChoice::Named {
-            self.last_ctime = self.last_ctime.max(image.ctime);
-        }
+        image.ctime = self.restore_ctime(&image.queue, image.ctime);
         let name = self.restored_queue(&image.queue);
         let holders = self.node_set(&image.nodes);
         let queued = image.state == JobRecord::QUEUED;

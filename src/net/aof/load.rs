@@ -168,6 +168,7 @@ impl Server {
         if incomplete {
             self.step(Input::Control(Control::RecordsLost), u32::MAX);
         }
+        self.follow_barrier();
         crate::net::announce(self);
         Ok(())
     }

@@ -9,7 +9,7 @@ use mio::Waker;
 use std::sync::Arc;
 
 use crate::config::Seed;
-use crate::engine::{Control, Input};
+use crate::engine::{self, Control, Input, UnresolvedSeeds};
 use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis};
 
@@ -33,10 +33,11 @@ pub(in crate::net) struct Resolver {
     delay: Millis,
 }
 
-/// All addresses known so far in one look-up.
+/// The latest addresses of all names.
 #[derive(Debug)]
 struct Answer {
     addresses: Vec<SocketAddr>,
+    unresolved: UnresolvedSeeds,
     is_last: bool,
 }
 
@@ -45,8 +46,7 @@ impl Resolver {
     pub(in crate::net) fn start(seeds: &[Seed], waker: Arc<Waker>, now: UnixMillis) -> io::Result<Resolver> {
         let (questions, asked) = mpsc::channel();
         let (answer, answers) = mpsc::channel();
-        let mut names: Vec<Name> =
-            seeds.iter().map(|seed| Name { seed: seed.clone(), found: None }).collect();
+        let mut names: Vec<Name> = seeds.iter().cloned().map(Name::new).collect();
         let run = move || {
             while asked.recv().is_ok() {
                 if !look_up(&mut names, &answer, &waker) {
@@ -63,51 +63,61 @@ impl Resolver {
     }
 }
 
-/// A seed, and whether it was found when it was last looked for.
+/// A seed, and what it stood for when it was last looked up.
 struct Name {
     seed: Seed,
-    found: Option<bool>,
+    addresses: Option<Vec<SocketAddr>>,
 }
 
-/// Looks up all names, and tells after each what is known so far: one that takes long holds up no other that was
-/// found. False if nobody listens any more.
+/// Looks up all names, and tells after each what is known: one that takes long holds up no other that was found.
+/// False if nobody listens any more.
 fn look_up(names: &mut [Name], answer: &Sender<Answer>, waker: &Waker) -> bool {
-    let mut addresses = Vec::new();
-    let count = names.len();
-    for (at, name) in names.iter_mut().enumerate() {
-        name.look_up(&mut addresses);
-        let told = answer.send(Answer { addresses: addresses.clone(), is_last: at + 1 == count });
-        if told.is_err() || waker.wake().is_err() {
+    for at in 0..names.len() {
+        names[at].look_up();
+        if answer.send(Answer::of(names, at + 1 == names.len())).is_err() || waker.wake().is_err() {
             return false;
         }
     }
     true
 }
 
-impl Name {
-    /// Says so in the log when a name begins or ceases to be found.
-    fn look_up(&mut self, addresses: &mut Vec<SocketAddr>) {
-        let Seed { host, port } = &self.seed;
-        let result = (host.as_str(), *port).to_socket_addrs();
-        let found = match &result {
-            Ok(_) => true,
-            Err(error) => {
-                if self.found != Some(false) {
-                    tracing::warn!(host, %error, "cannot find a node of cluster-seeds; it will be tried again");
-                }
-                false
+impl Answer {
+    fn of(names: &[Name], is_last: bool) -> Answer {
+        let mut addresses = Vec::new();
+        for address in names.iter().flat_map(|name| name.addresses.iter().flatten()) {
+            if !addresses.contains(address) {
+                addresses.push(*address);
             }
+        }
+        let unresolved = names.iter().filter(|name| name.addresses.as_ref().is_none_or(Vec::is_empty));
+        let unresolved = UnresolvedSeeds {
+            count: unresolved.count().try_into().unwrap_or(u16::MAX),
+            is_pending: names.iter().any(|name| name.addresses.is_none()),
         };
-        if found && self.found == Some(false) {
-            tracing::info!(host, "found a node of cluster-seeds");
-        }
-        self.found = Some(found);
-        for address in result.into_iter().flatten().take(MAX_ADDRESSES) {
-            let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-            if !addresses.contains(&address) {
-                addresses.push(address);
+        Answer { addresses, unresolved, is_last }
+    }
+}
+
+impl Name {
+    fn new(seed: Seed) -> Name {
+        Name { seed, addresses: None }
+    }
+
+    /// Says so in the log when a name begins or ceases to be found.
+    fn look_up(&mut self) {
+        let Seed { host, port } = &self.seed;
+        let was_missing = self.addresses.as_ref().is_some_and(Vec::is_empty);
+        let result = (host.as_str(), *port).to_socket_addrs();
+        match &result {
+            Ok(_) if was_missing => tracing::info!(host, "found a node of cluster-seeds"),
+            Err(error) if !was_missing => {
+                tracing::warn!(host, %error, "cannot find a node of cluster-seeds; it will be tried again")
             }
+            _ => {}
         }
+        let found = result.into_iter().flatten().take(MAX_ADDRESSES);
+        self.addresses =
+            Some(found.map(|found| SocketAddr::new(found.ip().to_canonical(), found.port())).collect());
     }
 }
 
@@ -132,11 +142,12 @@ impl Server {
     /// Tells the engine what was found.
     pub(in crate::net) fn seeds_found(&mut self) {
         while let Some(resolver) = &mut self.resolver
-            && let Ok(Answer { addresses, is_last }) = resolver.answers.try_recv()
+            && let Ok(Answer { addresses, unresolved, is_last }) = resolver.answers.try_recv()
         {
             if is_last {
                 resolver.asked = false;
             }
+            engine::set_unresolved_seeds(&mut self.engine, unresolved);
             self.step(Input::Control(Control::Seeds(addresses)), u32::MAX);
         }
     }
@@ -147,15 +158,14 @@ mod tests {
     use super::*;
 
     fn name(host: &str) -> Name {
-        Name { seed: Seed { host: host.to_owned(), port: 7711 }, found: None }
+        Name::new(Seed { host: host.to_owned(), port: 7711 })
     }
 
     #[test]
     fn addresses_are_found_once_and_in_their_plain_form() {
-        let mut addresses = Vec::new();
-        for host in ["10.0.0.1", "::ffff:10.0.0.1", "::1", "10.0.0.1"] {
-            name(host).look_up(&mut addresses);
-        }
+        let mut names = ["10.0.0.1", "::ffff:10.0.0.1", "::1", "10.0.0.1"].map(name);
+        names.iter_mut().for_each(Name::look_up);
+        let addresses = Answer::of(&names, true).addresses;
         let texts: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
         assert_eq!(texts, ["10.0.0.1:7711", "[::1]:7711"]);
     }
@@ -168,9 +178,10 @@ mod tests {
         // A label of 64 characters is refused without asking anybody.
         let mut names = [name("10.0.0.1"), name(&"n".repeat(64)), name("10.0.0.2")];
         assert!(look_up(&mut names, &answer, &waker));
-        let told: Vec<(usize, bool)> =
-            answers.try_iter().map(|answer| (answer.addresses.len(), answer.is_last)).collect();
-        assert_eq!(told, [(1, false), (1, false), (2, true)]);
+        let told = answers
+            .try_iter()
+            .map(|answer| (answer.addresses.len(), answer.unresolved.count, answer.is_last));
+        assert_eq!(told.collect::<Vec<_>>(), [(1, 2, false), (1, 2, false), (2, 1, true)]);
         drop(answers);
         assert!(!look_up(&mut names, &answer, &waker), "nobody listens");
     }

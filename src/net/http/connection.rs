@@ -112,6 +112,10 @@ impl Connection {
         let app = &self.slot.app;
         let (head, body) = request.into_parts();
         let mut request = Request::new(head);
+        if !health::is_health_check(&request) {
+            // The sender outlives this connection.
+            let _ = app.shared.is_starting.subscribe().wait_for(|is_starting| !is_starting).await;
+        }
         let is_secure = app.shared.tls.read().as_ref().is_none_or(|tls| self.socket.satisfies(tls));
         let settings = app.settings();
         let is_command = settings.commands && commands::is_command(&request);

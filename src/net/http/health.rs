@@ -15,6 +15,10 @@ pub(super) struct Condition {
     pub(super) leaving: bool,
     /// No other node accepts this one as a member.
     refused: bool,
+    /// It does not know yet what it has missed.
+    starting: bool,
+    /// It is new, and has met none of its seeds.
+    lacks_seeds: bool,
     /// What remains of a CLIENT PAUSE.
     paused: Option<Millis>,
     /// Why the AOF cannot be written.
@@ -51,6 +55,8 @@ impl Server {
             loading: self.aof.load.as_ref().map(|load| load.facts()),
             leaving: self.engine.is_leaving(),
             refused: self.engine.cluster_info().refused,
+            starting: self.is_starting(),
+            lacks_seeds: engine::lacks_seeds(&self.engine),
             paused: self.paused_until.map(|until| until.since(self.now)),
             aof_failure: self.aof.failure().map(str::to_owned),
             out_of_memory: self.aof.load.is_none() && self.is_out_of_memory(),
@@ -80,6 +86,12 @@ fn why_not_ready(condition: &Condition) -> String {
     if condition.refused {
         why.push_str("no other node accepts this one as a member of the cluster; the log says why\n");
     }
+    if condition.starting {
+        why.push_str("catching up with the other nodes\n");
+    }
+    if condition.lacks_seeds {
+        why.push_str("no other node of cluster-seeds has answered yet\n");
+    }
     if let Some(left) = condition.paused {
         let seconds = left.0.div_ceil(1000);
         why.push_str(&format!("clients are paused for {seconds} more seconds; CLIENT UNPAUSE ends it\n"));
@@ -106,6 +118,8 @@ mod tests {
             loading: Some(loading),
             leaving: true,
             refused: true,
+            starting: true,
+            lacks_seeds: true,
             paused: Some(Millis(1500)),
             aof_failure: Some("disk full".to_owned()),
             out_of_memory: true,
@@ -114,6 +128,7 @@ mod tests {
             why_not_ready(&all),
             "loading the append-only file: 4 of 10 bytes\nleaving the cluster\n\
              no other node accepts this one as a member of the cluster; the log says why\n\
+             catching up with the other nodes\nno other node of cluster-seeds has answered yet\n\
              clients are paused for 2 more seconds; CLIENT UNPAUSE ends it\n\
              the append-only file cannot be written: disk full\n\
              out of memory: more than 95% of maxmemory is in use\n"

@@ -153,6 +153,11 @@ impl Mailbox {
         }
     }
 
+    /// Closes or opens the start barrier.
+    pub(in crate::net) fn hold_requests(&self, is_starting: bool) {
+        self.shared.is_starting.send_replace(is_starting);
+    }
+
     /// Sets the TLS configuration for new connections.
     pub(in crate::net) fn encrypt_with(&self, tls: Option<HttpTls>) {
         *self.shared.tls.write() = tls;

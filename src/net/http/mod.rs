@@ -43,7 +43,7 @@ use mio::Waker;
 use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Runtime};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::LocalSet;
 
 use super::listener::{self, ListenError, Place};
@@ -64,6 +64,8 @@ struct Shared {
     settings: RwLock<Arc<Settings>>,
     /// Set once the settings hold the users. No connection is accepted before.
     configured: OnceLock<()>,
+    /// The users may be out of date, so only health checks are answered.
+    is_starting: watch::Sender<bool>,
     /// `None` serves plain HTTP.
     tls: RwLock<Option<HttpTls>>,
     /// Responses by status code.
@@ -133,6 +135,7 @@ pub(crate) fn start(config: &Configuration, waker: &Arc<Waker>) -> Result<Option
     let shared = Arc::new(Shared {
         settings: RwLock::new(Settings::of(config, &Users::default())),
         configured: OnceLock::new(),
+        is_starting: watch::Sender::new(false),
         tls: RwLock::default(),
         responses: Mutex::default(),
     });

@@ -1,10 +1,13 @@
 //! A node that has just joined or restarted adds no job before it knows the members and the policies.
 
+use std::net::SocketAddr;
+
 use disque::bus::Message;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use super::support::{assert_error, cluster, each, pairs};
-use crate::net::{Net, Place};
+use crate::net::{Net, Place, ip};
 
 #[derive(Clone, Copy, Debug)]
 enum Arrival {
@@ -119,4 +122,60 @@ fn a_deletion_applies_to_values_that_are_yet_to_come() {
             assert!(!net.say(node, list).contains(word), "node {node} still has it");
         }
     });
+}
+
+/// Restarts the last of three nodes, which has missed a command about the job that only it holds. `%` is the job's ID.
+fn restart_after(add: &str, missed: &str) -> (Net, Place) {
+    let mut net = cluster(3);
+    net.must(2, "QBIND t q");
+    let job = net.add_job(2, add);
+    net.kill(2);
+    net.must(0, &missed.replace('%', &job));
+    // Long enough for tombstones to expire, and for every backoff to reach its limit.
+    net.run(Millis::from_secs(200));
+    let place = net.restart_from_file(2);
+    (net, place)
+}
+
+#[test]
+fn a_restarted_node_gives_out_no_job_that_was_ended_or_paused_meanwhile() {
+    let adds =
+        ["ADDJOB q x 0 REPLICATE 1", "ADDJOB q x 0 REPLICATE 1 RETRY 0", "ADDJOB t x 0 REPLICATE 1 DELAY 5"];
+    each(pairs(&adds, &["CANCEL %", "QPURGE *", "PAUSE q out bcast"]), |(add, missed)| {
+        let (mut net, place) = restart_after(add, missed);
+        let worker = net.tell(1, "GETJOB FROM q");
+        // The server holds its clients back for as long.
+        let is_served = |net: &mut Net| !disque::engine::is_starting(&net.nodes[place].engine);
+        assert!(net.run_until(Millis(300), is_served).is_some(), "the node does not start");
+        assert_eq!(net.try_fetch(place, "FROM q"), None);
+        assert_eq!(net.await_answer(1, worker, Millis(5000)), None);
+    });
+}
+
+#[test]
+fn a_worker_at_another_node_gets_the_jobs_of_a_restarted_node_at_once() {
+    let (mut net, _) = restart_after("ADDJOB q x 0 REPLICATE 1", "QCONF SET other retry 1m");
+    let worker = net.tell(1, "GETJOB FROM q");
+    assert!(net.await_answer(1, worker, Millis(400)).is_some_and(|reply| reply.ends_with("$1 x")));
+}
+
+#[test]
+fn a_new_node_counts_the_seeds_that_it_has_not_met() {
+    let mut net = cluster(1);
+    let settings = net.nodes[0].settings.clone();
+    let seeds = (1..=3).map(|number| SocketAddr::new(ip(number), settings.port)).collect();
+    net.control(0, Control::Seeds(seeds));
+    net.run(Millis(2000));
+    assert_error(&net.say(0, "ADDJOB q x 0"), "NOREPL");
+    net.must(0, "ADDJOB alone x 0 REPLICATE 1");
+    net.add_node(2, settings.clone());
+    net.run(Millis(20_000));
+    let job = net.add_job(0, "ADDJOB q x 0");
+    assert_eq!(net.holders(&job), 2);
+    net.add_node(3, settings);
+    net.run(Millis(40_000));
+    assert_eq!(net.holders(&job), 3);
+    net.remove(2);
+    net.remove(1);
+    net.must(0, "ADDJOB q x 0");
 }

@@ -11,6 +11,7 @@ mod limits;
 mod origin_policies;
 mod origins;
 mod phases;
+mod purge_times;
 mod replay;
 mod retries;
 mod support;

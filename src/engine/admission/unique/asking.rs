@@ -56,7 +56,8 @@ impl Searches {
         search.silent = asked.without(unheard);
         let is_answered = search.silent.is_empty();
         let adds = search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_)));
-        let message = Message::AskKey { key, question: search.question, job: search.id, adds };
+        let job = search.derived_id.unwrap_or(JobId::from_bytes([0; 24]));
+        let message = Message::AskKey { key, question: search.question, job, adds };
         store.nodes.send_all(asked, &message, out);
         if is_answered {
             return self.ask_on(store, replicator, key, out);

@@ -6,9 +6,8 @@
 //! the same time, the one that is nearer to the key goes on, and the other one asks again a moment later; but whoever was told
 //! already that the key is free goes first.
 //!
-//! The job's ID follows from its key, and from the minute. So two nodes that cannot talk to each other make the same job if they
-//! do so at about the same time, and when they meet there is one job with several holders. An ID that any of the nodes
-//! remembers is not used again.
+//! The job gets a random ID like any other, so the end of an earlier job with the key cannot be taken for its end. Only a job
+//! that follows from another one, by THEN or REPLAY, has an ID that derives from that job's: it is added once.
 
 pub(crate) mod asking;
 pub(crate) mod resolve;
@@ -30,9 +29,6 @@ use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEY, PREPARED, TOKEN, WINDOW};
 use crate::types::{JobId, KeyMark, NodeSet, UnixMillis};
 use resolve::{answer_key, check_predecessor};
-
-/// Nodes that cannot talk to each other make the same job of a key within so long.
-const SAME_ID: u64 = 60_000;
 
 /// What a client wants of a key.
 #[derive(Debug)]
@@ -65,14 +61,12 @@ impl Addition {
         }
     }
 
-    /// For a job that is added once, however often it is asked for: the number from which its ID derives.
-    fn fixed_number(&self) -> Option<u64> {
-        match self.unique.once_added {
-            _ if self.unique.is_cause => Some(0),
-            // A schedule with a key of its own. No minute begins with an odd number.
-            Some(OnceAdded::ScheduleRan { time, .. }) => Some(time.0 | 1),
-            _ => None,
-        }
+    /// The ID of a job that follows from another one, whose ID is a part of the key.
+    fn derived_id(&self, store: &Store, queue: &[u8]) -> Option<JobId> {
+        let is_tick = matches!(self.unique.once_added, Some(OnceAdded::ScheduleRan { .. }));
+        (self.unique.is_cause && !is_tick).then(|| {
+            JobId::with_key(queue, &self.unique.key, 0, !admit::may_come_once(store, queue, &self.job))
+        })
     }
 
     fn is_prepared(&self) -> bool {
@@ -80,10 +74,10 @@ impl Addition {
     }
 
     /// Whether a job with the key makes this one needless. A prepared job may be rolled back, so it stands only for a repetition
-    /// of itself.
+    /// of the same cause, and not for another producer's transaction.
     fn is_met_by(&self, known: Known) -> bool {
         Some(known.id) != self.predecessor()
-            && (!known.is_prepared || (self.is_prepared() && !self.unique.replace))
+            && (!known.is_prepared || (self.is_prepared() && self.unique.is_cause))
     }
 }
 
@@ -119,8 +113,8 @@ pub(super) struct Search {
     asked: NodeSet,
     /// Those of them that have not answered.
     silent: NodeSet,
-    /// The ID of the job if it is a new one.
-    id: JobId,
+    /// The ID that the job must have, if it follows from another one.
+    derived_id: Option<JobId>,
     /// Whether somebody remembers a job with this ID.
     is_used: bool,
     /// The job that is to go when the new one is there.
@@ -133,10 +127,9 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// A node names a job that does not settle the search, and so has not said whether it remembers the new job's ID.
+    /// A node names a job that does not settle the search.
     fn note_other_job(&mut self, id: JobId) {
-        let Some(Asker { wish: Wish::Add(addition), .. }) = self.askers.front() else { return };
-        self.is_used |= id == self.id || addition.fixed_number().is_none();
+        self.is_used |= self.derived_id == Some(id);
     }
 }
 
@@ -149,10 +142,6 @@ pub(crate) struct Searches {
     last_question: u64,
     /// Nodes that were waited for in vain. They are asked, but nobody waits for them.
     unheard: NodeSet,
-    /// The nodes that have answered on some link.
-    met: NodeSet,
-    /// When a node may have restarted, or was removed. The IDs in use went with it, and those of live jobs may derive from them.
-    last_restart: Option<UnixMillis>,
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
 }
@@ -290,7 +279,7 @@ impl Searches {
             question: 0,
             asked: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
-            id: JobId::from_bytes([0; 24]),
+            derived_id: None,
             is_used: false,
             replaced: None,
             ended: None,
@@ -352,22 +341,21 @@ impl Searches {
         if let SearchStage::Asking | SearchStage::Creating = search.stage {
             return;
         }
-        let (first_id, is_used) = match &asker.wish {
+        let derived_id = match &asker.wish {
             Wish::Add(addition)
                 if addition.deadline <= store.rt.now && search.stage == SearchStage::GivingWay =>
             {
                 return self.refuse_front(store, key, Refusal::NotReplicated, out);
             }
-            Wish::Add(addition) => {
-                self.first_id(store, &search.queue, &search.key, &addition.job, addition.fixed_number())
-            }
-            Wish::Show | Wish::Cancel => (search.id, store.is_id_used(&search.id)),
+            Wish::Add(addition) => addition.derived_id(store, &search.queue),
+            Wish::Show | Wish::Cancel => None,
         };
+        let is_used = derived_id.is_some_and(|id| store.is_id_used(&id));
         self.last_question += 1;
         let question = self.last_question;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         (search.asked, search.silent) = (NodeSet::EMPTY, NodeSet::EMPTY);
-        (search.id, search.is_used, search.replaced) = (first_id, is_used, None);
+        (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
         (search.question, search.stage, search.began) = (question, SearchStage::Asking, store.rt.now);
         (search.ended, search.is_inherited) = (None, false);
         match known.filter(|known| self.settles(key, *known)) {
@@ -376,42 +364,13 @@ impl Searches {
         }
     }
 
-    /// The ID that every node would give a job with this key now, and whether this node must take it as used.
-    fn first_id(
-        &self,
-        store: &Store,
-        queue: &[u8],
-        key: &[u8],
-        job: &AddJob<'_>,
-        fixed_number: Option<u64>,
-    ) -> (JobId, bool) {
-        let minute = store.rt.now.0 - store.rt.now.0 % SAME_ID;
-        let may_be_used = fixed_number.is_none() && self.last_restart.is_some_and(|at| at.0 >= minute);
-        let id = JobId::with_key(
-            queue,
-            key,
-            fixed_number.unwrap_or(minute),
-            !admit::may_come_once(store, queue, job),
-        );
-        (id, may_be_used || store.is_id_used(&id))
-    }
-
-    pub(crate) fn admission_hears(&mut self, store: &Store, event: &Lifecycle) {
+    pub(crate) fn admission_hears(&mut self, event: &Lifecycle) {
         match *event {
-            Lifecycle::NodeForgotten(node) => {
-                self.last_restart = Some(store.rt.now);
-                self.unheard.remove(node);
-                self.met.remove(node);
-            }
-            Lifecycle::NodeBack(node) => self.unheard.remove(node),
-            Lifecycle::NodeAnswers(node) if self.met.contains(node) => self.last_restart = Some(store.rt.now),
-            Lifecycle::NodeAnswers(node) => self.met.insert(node),
+            Lifecycle::NodeForgotten(node) | Lifecycle::NodeBack(node) => self.unheard.remove(node),
             Lifecycle::Flushed => self.clear(),
-            Lifecycle::Restored => {
-                let has_run_before = store.jobs.len() > 0 || !store.nodes.is_alone();
-                self.last_restart = has_run_before.then_some(store.rt.now);
-            }
-            Lifecycle::NodeMeetsAgain(_)
+            Lifecycle::Restored
+            | Lifecycle::NodeAnswers(_)
+            | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged

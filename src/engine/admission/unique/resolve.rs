@@ -1,7 +1,5 @@
 //! The end of a search for a key: the askers get the job that has it, or the first of them gets a new one.
 
-use rand::Rng as _;
-
 use super::{Addition, Asker, Known, Search, SearchStage, Searches, Wish, find_key, show};
 use crate::bus::KeyStage;
 use crate::engine::admission::add;
@@ -61,9 +59,6 @@ impl Searches {
             if let Wish::Add(addition) = &asker.wish
                 && addition.unique.replace
                 && stage == KeyStage::Waits
-                && addition.fixed_number().is_none_or(|number| {
-                    id != JobId::with_key(&search.queue, &search.key, number, id.is_at_least_once())
-                })
             {
                 search.replaced = Some(id);
                 if search.stage == SearchStage::Asking && search.silent.is_empty() {
@@ -127,9 +122,8 @@ impl Searches {
         if let Some(known) = search.ended.filter(|_| !search.is_inherited) {
             return self.key_is_known(store, replicator, key, known, None, out);
         }
-        let search = self.by_key.get_mut(&key).expect("its caller has it");
-        let asker = search.askers.front_mut().expect("a search has somebody who wants it");
-        let Wish::Add(addition) = &mut asker.wish else {
+        let asker = search.askers.front().expect("a search has somebody who wants it");
+        let Wish::Add(_) = &asker.wish else {
             let (client, wish) = self.pop_front(store, key);
 
             let reply = if matches!(wish, Wish::Show) { Reply::NoSuchJob } else { Reply::Int(0) };
@@ -137,9 +131,8 @@ impl Searches {
 
             return;
         };
-        if addition.fixed_number().is_some() && search.is_used {
+        if let Some(id) = search.derived_id.filter(|_| search.is_used) {
             // It was there and is over: what was to be done because of the cause was done.
-            let id = search.id;
             let (client, wish) = self.pop_front(store, key);
 
             if let Wish::Add(addition) = wish {
@@ -167,7 +160,6 @@ impl Searches {
         }
         let search = self.by_key.get_mut(&key).expect("its caller has it");
         let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front_mut() else { return };
-        let needs_new_id = addition.fixed_number().is_none() && (search.is_used || search.replaced.is_some());
         let origin = if let Some(OnceAdded::Replayed { .. }) = addition.unique.once_added {
             Origin::Replay
         } else {
@@ -187,9 +179,8 @@ impl Searches {
         let AddJob { replicate, ttl, retry, delay, at, maxlen, replication, .. } = addition.job;
         let queue = search.queue.clone();
         search.stage = SearchStage::Creating;
-        let id = if needs_new_id { other_id(store, &queue, &search.key, search.id) } else { search.id };
-        search.id = id;
-        if store.remembers(&id) {
+        let id = search.derived_id;
+        if id.is_some_and(|id| store.remembers(&id)) {
             return self.key_refused(store, key, Refusal::NotReplicated, out);
         }
         let request = AddJob {
@@ -205,14 +196,7 @@ impl Searches {
             at,
             extras,
         };
-        add::add(
-            store,
-            replicator,
-            Spec { id: Some(id), ..Spec::of(request) },
-            origin,
-            Then::HasKey(key),
-            out,
-        );
+        add::add(store, replicator, Spec { id, ..Spec::of(request) }, origin, Then::HasKey(key), out);
     }
 
     /// Adds a job whose key is free on a node without peers. It waits for nobody, and so needs no search.
@@ -224,14 +208,10 @@ impl Searches {
         unique: &Unique,
         out: &mut Effects,
     ) -> Reply {
-        let id = match self.first_id(store, job.queue, &unique.key, &job, None) {
-            (id, true) => other_id(store, job.queue, &unique.key, id),
-            (id, false) => id,
-        };
-        match admit::admit(store, replicator, Spec { id: Some(id), ..Spec::of(job) }, Origin::Client) {
+        match admit::admit(store, replicator, Spec::of(job), Origin::Client) {
             Ok(draft) => {
                 debug_assert!(!create::needs_others(store, &draft), "admission refuses what needs a peer");
-                replicator.create(store, draft, Then::Nothing, out);
+                let id = replicator.create(store, draft, Then::Nothing, out);
                 self.totals.added += 1;
                 key_reply(unique, id, true)
             }
@@ -249,7 +229,7 @@ impl Searches {
         out: &mut Effects,
     ) {
         let Some(search) = self.by_key.get_mut(&key) else { return };
-        if search.stage != SearchStage::Creating || search.id != id {
+        if search.stage != SearchStage::Creating {
             return;
         }
         let replaced = search.replaced.take();
@@ -321,12 +301,6 @@ impl Searches {
 
 fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
     if unique.with_state { Reply::JobWithKey { id, is_new } } else { Reply::JobId(id) }
-}
-
-/// An ID in place of one that is used. It is random, since a key may get many jobs in one millisecond.
-fn other_id(store: &mut Store, queue: &[u8], key: &[u8], used: JobId) -> JobId {
-    // No minute begins with an odd number.
-    JobId::with_key(queue, key, store.rt.ids.next_u64() | 1, used.is_at_least_once())
 }
 
 /// Whether THEN may add its job: the job before it was not cancelled, and no other worker has got it. A request that is

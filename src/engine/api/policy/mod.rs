@@ -193,7 +193,7 @@ fields! {
     /// A tenant's limit on connections per node; 0 is unlimited.
     TenantMaxConnections = "tenant-max-connections", tenant_max_connections: u32 = 0;
 
-    /// Jobs created up to this Unix millisecond are deleted. `QPURGE` sets it.
+    /// Jobs created up to this Unix millisecond are deleted. A time in the future counts as now. `QPURGE` sets it.
     PurgedUntil = "purged-until", purged_until: UnixMillis = UnixMillis(0);
 }
 
@@ -227,16 +227,19 @@ fn at_least_one_copy(copies: &Option<u16>) -> Result<(), ValueError> {
 
 impl Value for UnixMillis {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        Millis::parse(words).map(|Millis(since)| UnixMillis(since.min(LATEST)))
+        let time = Millis::parse(words).map(|Millis(since)| UnixMillis(since))?;
+        // Such a number is a time in microseconds or nanoseconds.
+        if time < UnixMillis::LIMIT {
+            Ok(time)
+        } else {
+            Err(ValueError::Expected("a Unix time in milliseconds"))
+        }
     }
 
     fn show(&self) -> Vec<u8> {
         self.0.to_string().into_bytes()
     }
 }
-
-/// The last time that a job can be created at: in the year 2554.
-const LATEST: u64 = u64::MAX / 1_000_000 - 1;
 
 impl Value for PauseState {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {

@@ -110,7 +110,7 @@ impl BulkOperations {
         if self.tasks.len() >= MOST_TASKS {
             return self.report_count(store, asked_by, request, 0, out);
         }
-        let created_until = if search.dead { store.close_generation() } else { Ctime(u64::MAX) };
+        let created_until = if search.dead { store.close_generation(b"*") } else { Ctime(u64::MAX) };
         self.tasks.push(Task {
             order,
             search: search.to_static(),

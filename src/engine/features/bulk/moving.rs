@@ -111,7 +111,7 @@ impl Moves {
                         None => return Reply::Refused(Refusal::TooManyMoves),
                     }
                 }
-                let created_until = store.close_generation();
+                let created_until = store.close_generation(from);
                 // Without a rate the first batch goes at once.
                 let (rate, start) =
                     if *rate == 0 { (DEFAULT_RATE, store.rt.now - TICK) } else { (*rate, store.rt.now) };

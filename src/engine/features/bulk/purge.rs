@@ -187,7 +187,7 @@ pub(crate) fn end_skipped(store: &mut Store, replicator: &mut Replicator, id: Jo
 
 /// QPURGE: ends all jobs of a queue, or of all whose names begin so, that exist now.
 pub(crate) fn purge(store: &mut Store, queue: &[u8], filter: Option<&Filter>, out: &mut Effects) -> Reply {
-    let until = store.close_generation().millis();
+    let until = store.close_generation(queue).millis();
     let value: Box<[u8]> = until.0.to_string().into_bytes().into();
     let field: Box<[u8]> = match filter {
         Some(filter) if *filter != filter.clone().with_numbers_unquoted() => {

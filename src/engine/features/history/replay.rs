@@ -188,7 +188,7 @@ impl Replays {
         self.last_number += 1;
         let name = name.map_or_else(|| store.rt.now.0.to_string().into_bytes(), <[u8]>::to_vec);
         // What is done from now on is none of it.
-        let to = to.min(store.close_generation());
+        let to = to.min(store.close_generation(queue));
         self.tasks.push(Task {
             number: self.last_number,
             queue: queue.into(),

@@ -13,7 +13,8 @@ use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::{Source, VALUE_BYTES, is_of_schedule};
-use crate::types::Filter;
+use crate::types::value::Value as _;
+use crate::types::{Filter, UnixMillis};
 
 /// QCONF.
 pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) -> Reply {
@@ -22,9 +23,16 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             if !has_room(store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
-            let values =
-                values.into_iter().map(|(field, value)| (field.name().as_bytes().into(), Some(value)));
-            store.change_policy(queue, values.collect(), out);
+            let values = values.into_iter().map(|(field, value)| {
+                let value = if field == PolicyField::PurgedUntil {
+                    not_after_now(store, queue, value)
+                } else {
+                    value
+                };
+                (field.name().as_bytes().into(), Some(value))
+            });
+            let values = values.collect();
+            store.change_policy(queue, values, out);
             store.store_policies(out);
             Reply::Ok
         }
@@ -48,6 +56,14 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             });
             Reply::Words(rows.collect())
         }
+    }
+}
+
+/// A purge ends only jobs that exist, so a later time means the same as QPURGE.
+fn not_after_now(store: &mut Store, queue: &[u8], time: Box<[u8]>) -> Box<[u8]> {
+    match UnixMillis::parse(&[&time]) {
+        Ok(until) if until > store.rt.now => until.min(store.close_generation(queue).millis()).show().into(),
+        _ => time,
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::bus::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::features::joining;
 use crate::engine::store::Store;
 use crate::engine::store::policy::ROWS;
 use crate::engine::store::policy::map::{Cursor, PARTS, part_of};
@@ -16,8 +15,6 @@ struct Transfer {
     differs: [bool; PARTS],
     policies: Cursor,
     users: Cursor,
-    /// The node takes the answer to its probe as the sign that it has all rows.
-    is_probed: bool,
     /// The parts that it has asked for again meanwhile, perhaps after a restart.
     again: Option<[bool; PARTS]>,
 }
@@ -45,18 +42,8 @@ impl Transfers {
         }
     }
 
-    /// A node that has just joined or restarted probes this one.
-    pub(crate) fn probed(
-        &mut self,
-        store: &mut Store,
-        node: NodeIndex,
-        follows_policies: bool,
-        out: &mut Effects,
-    ) {
-        match self.0.get_mut(&store.nodes.id(node)).filter(|_| follows_policies) {
-            Some(running) => running.is_probed = true,
-            None => joining::answer_probe(store, node, follows_policies, out),
-        }
+    pub(crate) fn is_sending_to(&self, node: &NodeId) -> bool {
+        self.0.contains_key(node)
     }
 
     pub(crate) fn continue_transfers(&mut self, store: &mut Store, out: &mut Effects) {
@@ -86,8 +73,7 @@ impl Transfers {
         }
         let next = match transfer.again {
             _ if has_more => transfer,
-            Some(differs) => Transfer { differs, is_probed: transfer.is_probed, ..Transfer::default() },
-            None if transfer.is_probed => return joining::answer_probe(store, node, true, out),
+            Some(differs) => Transfer { differs, ..Transfer::default() },
             None => return,
         };
         self.0.insert(store.nodes.id(node), next);

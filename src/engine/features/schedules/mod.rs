@@ -4,8 +4,8 @@
 //! time that had its job. So each node knows which time is next. The first node in the order of the schedule's name adds the job
 //! and tells the others; they look after it only if they do not hear of it.
 //!
-//! The job has a key that follows from schedule and time. So two nodes that both add it, because neither hears of the other or a
-//! clock is late, find or make the same job.
+//! The job has a key that follows from schedule and time. So a node whose clock is late finds the job that another
+//! one has added. Each side of a partition adds its own.
 
 pub(crate) mod commands;
 

@@ -26,7 +26,7 @@ pub(crate) struct Draft {
     /// Other nodes that may make the same job, or have it already: those that hold the job from which it follows.
     pub(crate) holders: NodeSet,
     pub(crate) queue: QueueId,
-    /// The creation time of a job that follows from another one; others are created now.
+    /// The creation time of a job that follows from another one, or that others will follow from.
     pub(crate) ctime: Option<Ctime>,
     pub(crate) body: JobBody,
     pub(crate) extras: Extras<'static>,
@@ -50,7 +50,8 @@ impl Store {
     /// Takes a new job into the table. What is done with it next also says when it must be looked at.
     #[inline(always)]
     pub(crate) fn make(&mut self, draft: Draft) -> JobIndex {
-        let (expires_at, ctime) = (self.rt.now + draft.ttl, draft.ctime.unwrap_or_else(|| self.new_ctime()));
+        let expires_at = self.rt.now + draft.ttl;
+        let ctime = draft.ctime.unwrap_or_else(|| self.new_ctime(draft.queue));
         let confirmed = if draft.kept_here { NodeSet::only(NodeIndex::MYSELF) } else { NodeSet::EMPTY };
         let (slot, id, others) = match draft.id {
             Some(id) => (None, id, self.inherit_nodes(draft.holders)),
@@ -184,13 +185,6 @@ impl Store {
         let mut random = [0; 18];
         self.rt.ids.fill_bytes(&mut random);
         JobId::new(self.nodes.me().prefix(), random, ttl, at_least_once)
-    }
-
-    /// The current millisecond, or one more than the last creation time, so that no two jobs share one.
-    pub(crate) fn new_ctime(&mut self) -> Ctime {
-        let ctime = Ctime::at(self.rt.now).max(Ctime(self.last_ctime.0 + 1));
-        self.last_ctime = ctime;
-        ctime
     }
 
     /// A job has its replicas: it exists from now on, and this node holds one of them.

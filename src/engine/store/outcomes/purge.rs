@@ -52,7 +52,7 @@ impl Store {
 
     /// The last run may have stopped before its pass was over.
     pub(crate) fn resume_purging_outcomes(&mut self) {
-        if self.outcomes.len() > 0 && self.queues.policies.last_purge() > UnixMillis(0) {
+        if self.outcomes.len() > 0 && self.queues.policies.last_purge_within(b"") > UnixMillis(0) {
             self.begin_purging_outcomes();
         }
     }

@@ -21,7 +21,7 @@ use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
 use crate::types::extras::MAX_TARGETS;
 use crate::types::policy::RowRef;
-use crate::types::{Ctime, JobImage, Millis, PolicyRow, UnixMillis};
+use crate::types::{JobImage, Millis, PolicyRow, UnixMillis};
 use map::{PolicyMap, QueuePolicy, SCHEDULE_FIELDS};
 use users::UserRows;
 
@@ -110,7 +110,7 @@ impl Store {
         self.queues.policies = PolicyMap::new(&policies);
         policies.iter().for_each(|row| self.follow_tenant(&row.queue));
         self.storing_policies.keeps_pauses = nodes.keeps_pauses;
-        self.date_jobs_after(self.queues.policies.last_purge());
+        self.date_jobs_after(self.queues.policies.last_purge_within(b""));
         for name in self.queues.policies.paused_queues() {
             let id = self.queues.intern(&name);
             self.queues.open(id, self.rt.now);
@@ -274,13 +274,6 @@ impl Store {
         }
     }
 
-    /// New jobs are later than every purge that this node knows of, whatever its clock says.
-    fn date_jobs_after(&mut self, purged_until: UnixMillis) {
-        if purged_until > UnixMillis(0) {
-            self.last_ctime = self.last_ctime.max(Ctime(Ctime::at(purged_until + Millis(1)).0 - 1));
-        }
-    }
-
     /// Whether the queue was purged after the job was created, and the job still is to be delivered.
     pub(crate) fn is_purged(&self, job: &Job) -> bool {
         if job.queue == QueueId::NONE || job.phase == Phase::Ended {
@@ -355,12 +348,6 @@ impl Store {
             self.queues.policies.drop_old_deletions(self.rt.now);
             self.storing_policies.tidy_at = self.rt.now + TIDY_EVERY;
         }
-    }
-
-    /// The latest creation time that a job which exists now can have. Jobs that this node creates from now on are younger.
-    pub(crate) fn close_generation(&mut self) -> Ctime {
-        self.date_jobs_after(self.rt.now.max(self.last_ctime.millis()));
-        self.last_ctime
     }
 }
 

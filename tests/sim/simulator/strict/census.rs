@@ -25,7 +25,7 @@ pub struct Census {
     pub live: BTreeSet<usize>,
     /// The jobs that were prepared and not committed when they were first seen.
     pub prepared: BTreeSet<usize>,
-    /// Two sides of a partition can give one ID to jobs with the same key and different bodies.
+    /// Two sides of a partition can give one ID to successors of one job with different bodies.
     by_id: HashMap<JobId, Vec<usize>, FixedState>,
     /// For each job, the number of the last scan that saw it, and whether it was queued.
     seen: Vec<(u64, bool)>,

@@ -177,14 +177,18 @@ impl PolicyMap {
         self.queues.keys().filter(|name| self.resolve(name).pause != PauseState::NONE).cloned().collect()
     }
 
-    /// The time of the last purge of any queue.
-    pub(crate) fn last_purge(&self) -> UnixMillis {
+    /// The time of the last purge of any name that begins with the prefix.
+    pub(crate) fn last_purge_within(&self, prefix: &[u8]) -> UnixMillis {
         let of_entry = |entry: &Entry| {
             let mut policy = Policy::DEFAULT;
             entry.apply(&mut policy);
             policy.last_purge()
         };
-        self.queues.values().chain(self.prefixes.values()).map(of_entry).max().unwrap_or(UnixMillis(0))
+        let entries = [&self.queues, &self.prefixes].into_iter().flat_map(|entries| {
+            let from = entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+            from.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, entry)| entry)
+        });
+        entries.map(of_entry).max().unwrap_or(UnixMillis(0))
     }
 
     /// Whether a field is set for this queue, by its name or by a pattern.

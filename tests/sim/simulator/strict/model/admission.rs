@@ -190,12 +190,12 @@ impl<'a> Model<'a> {
                 .families
                 .iter()
                 .any(|any| any.has("REPLACE") && any.option("DEDUP") == family.option("DEDUP"));
-            // A prepared job has its key from the commit on. Before that it stands only for another prepared job.
+            // A prepared job has its key from the commit on.
             let is_committed = job.effective(&["ENQUEUE"]).any(|call| self.settled(call) <= family.sent);
             let has_key = match (other.has("PREPARED"), family.has("PREPARED")) {
-                (true, false) => is_committed,
+                (true, _) => is_committed,
                 (false, true) => other.finished < family.sent,
-                _ => true,
+                (false, false) => true,
             };
             // THEN passes the key of the acknowledged job on, whatever window covers it.
             let passes_key_on = family.source == Source::Chain
@@ -222,10 +222,12 @@ impl<'a> Model<'a> {
 
     /// A request is answered with another job only while that one, or its window, holds the key.
     fn check_known_key(&self, family: &Family<'a>) {
-        let Some(job) = self.with_key(family).find(|job| family.id == Some(&job.id) && !job.has_twin) else {
-            return;
-        };
+        let Some(job) = self.with_key(family).find(|job| family.id == Some(&job.id)) else { return };
         let other = self.family(job);
+        if other.has("PREPARED") && job.effective(&["ENQUEUE"]).all(|commit| commit.sent > family.finished) {
+            let text = format!("the reply names {} ({}), which may yet be rolled back", job.id, job.body);
+            self.report("prepared-job-shared", family.finished, family.body, text);
+        }
         let is_rolled_back = other.has("PREPARED")
             && job.effective(&["CANCEL"]).next().is_some()
             && job.effective(&["ENQUEUE"]).next().is_none();

@@ -117,7 +117,7 @@ impl<'a> Model<'a> {
             () if self.is_discarded_at_commit(job, at) => "discarded at its commit",
             () if self.is_withdrawn(job, at) => "withdrawn",
             () if at != u64::MAX && self.is_dropped(job, at) => "dropped",
-            () if job.has_twin && self.meets_twin(job) => "merged by key",
+            () if job.has_twin && self.meets_twin(job) => "merged with the same successor",
             () => return None,
         })
     }

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use super::disruption::Timeline;
 use super::history::{Call, History, Job, duration, is_id};
 use super::{MS, Violation};
-use families::Family;
+use families::{Family, Source};
 use origins::Entry;
 use policy::Policies;
 
@@ -48,7 +48,7 @@ struct Tracked<'a> {
     deliveries: Vec<Delivery<'a>>,
     /// The ways in which it may have come into its queue.
     origins: Vec<Entry>,
-    /// Another job has the same ID: both sides of a partition admitted the same key.
+    /// Another job has the same ID: both sides of a partition added the successor of one job.
     has_twin: bool,
 }
 
@@ -119,14 +119,15 @@ impl<'a> Model<'a> {
             let (calls, deliveries, origins) = Default::default();
             self.jobs.push(Tracked { job, index, family, calls, deliveries, origins, has_twin: false });
         }
-        for index in by_id.values().filter(|jobs| jobs.len() > 1).flatten() {
-            self.jobs[*index].has_twin = true;
-        }
+        by_id.values().filter(|jobs| jobs.len() > 1).for_each(|jobs| self.check_shared_id(jobs));
         for (number, call) in self.history.calls.iter().enumerate() {
             for index in
                 call.words.iter().filter(|word| is_id(word)).filter_map(|id| by_id.get(id.as_str())).flatten()
             {
-                self.jobs[*index].calls.push(call);
+                // A call that was over before anybody asked for the job meant another job.
+                if self.jobs[*index].has_twin || call.finished >= self.family(&self.jobs[*index]).sent {
+                    self.jobs[*index].calls.push(call);
+                }
             }
             let Some((at, reply)) = call.result.as_ref().filter(|_| call.name() == "GETJOB") else {
                 continue;
@@ -149,6 +150,20 @@ impl<'a> Model<'a> {
             }
         }
         self.jobs.iter_mut().for_each(|job| job.deliveries.sort_by_key(|delivery| delivery.at));
+    }
+
+    /// Only the successors of one job share an ID, since THEN derives it from that job's.
+    fn check_shared_id(&mut self, jobs: &[usize]) {
+        let predecessor = |index: &usize| {
+            let family = self.family(&self.jobs[*index]);
+            (family.source == Source::Chain && !family.has("DEDUP")).then(|| family.call().word(1))
+        };
+        if jobs.iter().all(|index| predecessor(index).is_some_and(|id| Some(id) == predecessor(&jobs[0]))) {
+            return jobs.iter().for_each(|index| self.jobs[*index].has_twin = true);
+        }
+        let (first, second) = (&self.jobs[jobs[0]], &self.jobs[jobs[1]]);
+        let text = format!("{} was the ID of {} before", second.id, first.body);
+        self.report("id-reused", second.born(), &second.body, text);
     }
 
     /// Reports each rule once per family.

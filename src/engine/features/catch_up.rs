@@ -1,0 +1,80 @@
+//! The peer's side of the start barrier (`joining.rs`): answers a node's probes, the last one behind all that it has missed.
+
+use std::collections::BTreeMap;
+
+use super::qconf::transfers::Transfers;
+use crate::bus::Extension;
+use crate::engine::api::effect::Effects;
+use crate::engine::replication::ack;
+use crate::engine::store::Store;
+use crate::engine::store::job::Job;
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::phase::Phase;
+use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+
+/// How many ends a node is sent per millisecond.
+const ENDS_AT_ONCE: usize = 250;
+
+/// The nodes that wait for their last answer, each with the pass that finds the ends which it has not confirmed.
+#[derive(Debug, Default)]
+pub(crate) struct CatchUps {
+    passes: BTreeMap<NodeId, JobScan>,
+    next_at: UnixMillis,
+}
+
+impl CatchUps {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        (!self.passes.is_empty()).then_some(self.next_at)
+    }
+
+    /// A node that has just joined or restarted probes this one.
+    pub(crate) fn probed(&mut self, store: &mut Store, node: NodeIndex, is_last: bool, out: &mut Effects) {
+        if is_last {
+            self.passes.entry(store.nodes.id(node)).or_insert(JobScan::START);
+            store.rt.work_by(self.next_at);
+        } else {
+            answer(store, node, false, out);
+        }
+    }
+
+    pub(crate) fn continue_catch_ups(&mut self, store: &mut Store, policies: &Transfers, out: &mut Effects) {
+        if self.passes.is_empty() || self.next_at > store.rt.now {
+            return;
+        }
+        self.passes.retain(|id, pass| {
+            // The node asks again.
+            let Some(node) = store.nodes.find_member(id).filter(|node| store.nodes.linked().contains(*node))
+            else {
+                return false;
+            };
+            if send_ends(store, node, pass, out) == ENDS_AT_ONCE {
+                self.next_at = store.rt.now + Millis(1);
+            }
+            let is_done = !pass.is_running() && !policies.is_sending_to(id);
+            if is_done {
+                answer(store, node, true, out);
+            }
+            !is_done
+        });
+    }
+}
+
+/// Goes on with the pass, and returns how many ends it has sent.
+fn send_ends(store: &mut Store, node: NodeIndex, pass: &mut JobScan, out: &mut Effects) -> usize {
+    if store.count_in(Phase::Ended) == 0 {
+        *pass = JobScan::default();
+    }
+    let is_missed = |job: &Job| {
+        job.phase == Phase::Ended
+            && (job.is_dummy() || job.holders().contains(node))
+            && !job.replicas.acknowledged().contains(node)
+    };
+    let missed = pass.next(&store.jobs, store.scan_slots.take(), ENDS_AT_ONCE, is_missed);
+    missed.iter().for_each(|index| ack::ask_for_ack(store, *index, NodeSet::only(node), out));
+    missed.len()
+}
+
+fn answer(store: &mut Store, node: NodeIndex, follows_policies: bool, out: &mut Effects) {
+    let reply = Extension::ProbeReply { follows_policies, reached: store.nodes.reachable().len() };
+    store.send_extension(NodeSet::only(node), JobId::from_bytes([0; 24]), &reply, out);
+}

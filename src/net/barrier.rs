@@ -1,0 +1,24 @@
+//! Holds all clients back while the engine catches up with its peers, before their users are even looked at.
+
+use super::server::Server;
+use crate::engine;
+
+impl Server {
+    /// Whether no client is served. While the AOF loads, the commands that need it are refused instead.
+    #[inline]
+    pub(super) fn is_starting(&self) -> bool {
+        engine::is_starting(&self.engine) && self.aof.load.is_none()
+    }
+
+    /// Lets the clients go on when the barrier has opened.
+    pub(super) fn follow_barrier(&mut self) {
+        let is_starting = self.is_starting();
+        if is_starting == std::mem::replace(&mut self.holds_clients, is_starting) {
+            return;
+        }
+        self.http.iter().for_each(|http| http.hold_requests(is_starting));
+        if !is_starting {
+            self.resume_held_clients();
+        }
+    }
+}
