@@ -166,5 +166,6 @@ fn a_restarted_node_serves_nobody_before_it_knows_what_it_has_missed() {
     drop(frozen);
     assert!(matches!(ann.reply(), Value::Error(text) if text.starts_with(b"WRONGPASS")));
     assert_eq!(worker.reply(), Value::NullArray);
-    assert!(browser.rest().starts_with(b"HTTP/1.0 401"));
+    let response = String::from_utf8_lossy(&browser.rest()).into_owned();
+    assert_eq!(response.split(' ').nth(1), Some("401"), "{response}");
 }

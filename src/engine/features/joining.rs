@@ -55,6 +55,7 @@ struct Wait {
     repeat_at: UnixMillis,
     probe_at: UnixMillis,
     is_new_member: bool,
+    has_restored_jobs: bool,
     /// The peers that were asked for their policies, and those that have sent everything.
     asked: NodeSet,
     synced: NodeSet,
@@ -72,7 +73,7 @@ impl Joining {
     /// Whether jobs must stay as they are, since they may have ended while this node was down.
     #[inline]
     pub(crate) fn holds_jobs(&self) -> bool {
-        self.wait.as_ref().is_some_and(|wait| !wait.is_new_member)
+        self.wait.as_ref().is_some_and(|wait| wait.has_restored_jobs)
     }
 
     /// Holds back a message by which a peer may ask for jobs.
@@ -117,6 +118,7 @@ impl Joining {
             repeat_at: now + SILENCE,
             probe_at: now,
             is_new_member,
+            has_restored_jobs: !is_new_member && store.jobs.len() > 0,
             asked: none,
             synced: none,
             reached_by_peers: 0,
