@@ -5,7 +5,7 @@
 //! | offset | size | field                                                              |
 //! |--------|------|--------------------------------------------------------------------|
 //! | 0      | 8    | magic: `DQAOF` CR LF, 0x1a                                         |
-//! | 8      | 2    | major version: 1, or 2 if records may refer to segments            |
+//! | 8      | 2    | major version: 1; 2 or 3 if records may refer to segments          |
 //! | 10     | 2    | minor version, 0: later ones have more kinds of records            |
 //! | 12     | 4    | kind of file: 1 a base, 2 a log                                    |
 //! | 16     | 8    | its number                                                         |
@@ -43,7 +43,8 @@ const COPY_LEN: usize = 64;
 const MAGIC: [u8; 8] = *b"DQAOF\r\n\x1a";
 const MAJOR: u16 = 1;
 /// Earlier releases would take a record with a reference for a job with an empty body, so they must refuse the file.
-const MAJOR_WITH_REFERENCES: u16 = 2;
+/// That includes release 0.2, which wrote version 2 and knows no references with a key.
+const MAJOR_WITH_REFERENCES: u16 = 3;
 const MINOR: u16 = 0;
 
 /// What a file is for.
@@ -120,7 +121,11 @@ impl FileHeader {
 
     /// The same for a file whose records may refer to segments, or may not.
     pub(crate) fn encode_for(&self, has_references: bool) -> [u8; HEADER_LEN] {
-        let major = if has_references { MAJOR_WITH_REFERENCES } else { MAJOR };
+        self.encode_as(if has_references { MAJOR_WITH_REFERENCES } else { MAJOR })
+    }
+
+    /// The same with this major version.
+    pub(crate) fn encode_as(&self, major: u16) -> [u8; HEADER_LEN] {
         let mut copy = [0; COPY_LEN];
         copy[..8].copy_from_slice(&MAGIC);
         copy[8..10].copy_from_slice(&major.to_le_bytes());
@@ -139,13 +144,15 @@ impl FileHeader {
         both
     }
 
-    /// Whether a file that begins so may have records that refer to segments.
+    /// Whether records that refer to new segments may be appended to a file that begins so.
     pub(crate) fn allows_references(bytes: &[u8; HEADER_LEN]) -> bool {
+        FileHeader::major_version(bytes) == MAJOR_WITH_REFERENCES
+    }
+
+    /// The major version of a file that begins so; 1 if both copies are damaged.
+    pub(crate) fn major_version(bytes: &[u8; HEADER_LEN]) -> u16 {
         let is_whole = |copy: &&[u8]| crc32c::crc32c(&copy[..60]).to_le_bytes() == copy[60..];
-        bytes
-            .chunks(COPY_LEN)
-            .find(is_whole)
-            .is_some_and(|copy| part(copy, 8) == MAJOR_WITH_REFERENCES.to_le_bytes())
+        bytes.chunks(COPY_LEN).find(is_whole).map_or(MAJOR, |copy| u16::from_le_bytes(part(copy, 8)))
     }
 
     /// Reads a header from the copy that is whole; also says whether one of them is damaged.
@@ -164,7 +171,7 @@ impl FileHeader {
             return Err(HeaderError::NotOurs);
         }
         let major = u16::from_le_bytes(part(copy, 8));
-        if major != MAJOR && major != MAJOR_WITH_REFERENCES {
+        if !(MAJOR..=MAJOR_WITH_REFERENCES).contains(&major) {
             return Err(HeaderError::Version { major });
         }
         let kind = match u32::from_le_bytes(part(copy, 12)) {
@@ -298,11 +305,11 @@ mod tests {
     fn a_file_of_a_later_major_version_is_refused_by_that() {
         let mut bytes = header().encode();
         for copy in bytes.as_chunks_mut::<COPY_LEN>().0 {
-            copy[8] = 3;
+            copy[8] = 4;
             let sum = crc32c::crc32c(&copy[..60]);
             copy[60..].copy_from_slice(&sum.to_le_bytes());
         }
-        assert_eq!(FileHeader::decode(&bytes), Err(HeaderError::Version { major: 3 }));
+        assert_eq!(FileHeader::decode(&bytes), Err(HeaderError::Version { major: 4 }));
         assert_eq!(FileHeader::decode(&[0; HEADER_LEN]), Err(HeaderError::NotOurs));
     }
 

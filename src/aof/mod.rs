@@ -6,7 +6,7 @@
 //! * `record.rs`: the vocabulary, and each record's bytes;
 //! * `frame.rs`: the header of files, the frame around records;
 //! * `reader.rs`, `window.rs`, `rc1.rs`: bytes to records, whatever has become of them;
-//! * `segment.rs`: the files of bodies that do not fit in memory;
+//! * `segment.rs`, `segment_header.rs`: the files of bodies that do not fit in memory;
 //! * `chain.rs`: which files make up the log;
 //! * `layer.rs`, `load.rs`, `journal.rs`, `writer.rs`, `rewriter.rs`: reading and writing them, over any file
 //!   system.
@@ -21,6 +21,7 @@ mod reader;
 mod record;
 mod rewriter;
 mod segment;
+mod segment_header;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -35,6 +36,9 @@ pub use rc1::{Flaw, Rc1Error, encode_rc1};
 pub use reader::{Format, Next, ReadError, Reader};
 pub use record::{Acked, JobRecord, MAX_PAYLOAD, Record, RecordError, Standing};
 pub use rewriter::{BASE_SYNC_BYTES, BaseFrames, Finished, Origin, Rewriter};
-pub(crate) use segment::{BodySource, SEGMENT_HEADER_LEN, read_body, verify_body};
+pub(crate) use segment::{BodySource, read_body, verify_body};
 pub use segment::{NewSegment, SegmentReader, Unmoved, list_segments};
+pub(crate) use segment_header::{
+    Emptied, SEGMENT_HEADER_LEN, SegmentFault, emptied, empty_segment, segment_key,
+};
 pub use writer::{Failure, Health, LogFile, Progress, Seq, SyncPolicy, SyncTask, Writer};

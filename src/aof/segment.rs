@@ -1,7 +1,6 @@
 //! Segments: immutable files with the bodies that do not fit in memory.
 //!
-//! A segment begins with 16 bytes: the magic `DQAOFSEG`, the version 1 and its number, four bytes each and little-endian.
-//! Bodies follow without gaps:
+//! Bodies follow the header (`segment_header.rs`) without gaps:
 //!
 //! | offset | size | field                               |
 //! |--------|------|-------------------------------------|
@@ -9,24 +8,21 @@
 //! | 4      | 4    | CRC-32C of the whole body           |
 //! | 8      | n    | body                                |
 //!
-//! A record of the log holds segment, offset and length. Both checksums cover these three as well, so a body is valid in one
-//! place only. No record names a segment before it is durable, so a segment needs no temporary name.
+//! A record of the log holds segment, offset, length and the segment's key, which is a hash of the node, the time and the jobs.
+//! Both checksums cover these four as well, so a body is valid in one place of one file only. The reader takes the key from the
+//! record, so jobs can share a body, and a node with another ID can load the files.
 //!
-//! A segment that has only its header was emptied to free a full disk: the jobs that records place in it are over.
+//! No record names a segment before it is durable, so a segment needs no temporary name.
 
 use std::io;
 use std::sync::Arc;
 
 use super::chain::Names;
 use super::layer::{FileLayer, uninterrupted, write_all};
+use super::segment_header::{SEGMENT_HEADER_LEN, SegmentFault, fault_of, header, read_exactly};
 use super::writer::Failure;
-use crate::types::{ReadFailure, SpilledBody};
+use crate::types::{ReadFailure, SegmentKey, SpilledBody};
 
-/// The length of a segment's header.
-pub(crate) const SEGMENT_HEADER_LEN: u64 = 16;
-
-const MAGIC: [u8; 8] = *b"DQAOFSEG";
-const VERSION: u32 = 1;
 /// How much is written at once.
 const PIECE: usize = 256 << 10;
 
@@ -62,6 +58,7 @@ enum Part {
 #[non_exhaustive]
 pub struct NewSegment {
     number: u32,
+    key: SegmentKey,
     size: u64,
     parts: Vec<(SpilledBody, Part)>,
     copied: Vec<u8>,
@@ -72,9 +69,10 @@ pub type Unmoved = Vec<(SpilledBody, ReadFailure)>;
 
 impl NewSegment {
     /// `capacity` is about how many bytes will be copied.
-    pub(crate) fn new(number: u32, capacity: usize) -> NewSegment {
+    pub(crate) fn new(number: u32, key: SegmentKey, capacity: usize) -> NewSegment {
         NewSegment {
             number,
+            key,
             size: SEGMENT_HEADER_LEN,
             parts: Vec::new(),
             copied: Vec::with_capacity(capacity),
@@ -99,7 +97,7 @@ impl NewSegment {
     /// Appends a body, and returns its index.
     pub(crate) fn add(&mut self, source: BodySource<'_>) -> usize {
         let offset = u32::try_from(self.size).expect("a segment ends with the body that fills it");
-        let at = SpilledBody { segment: self.number, offset, len: source.len() as u32 };
+        let at = SpilledBody { segment: self.number, offset, len: source.len() as u32, key: self.key };
         let part = match source {
             BodySource::Bytes(bytes) => {
                 self.copied.extend_from_slice(bytes);
@@ -142,7 +140,7 @@ impl NewSegment {
 
     fn write_file<L: FileLayer>(&self, layer: &mut L, names: &Names, name: &str) -> Result<Unmoved, Failure> {
         let file = uninterrupted(|| layer.create(name)).map_err(|error| Failure::new("open", &error))?;
-        let mut buffer = [&MAGIC[..], &VERSION.to_le_bytes(), &self.number.to_le_bytes()].concat();
+        let mut buffer = header(self.number, self.key).to_vec();
         let (mut written, mut unmoved, mut reader) = (0, Vec::new(), SegmentReader::default());
         let mut write = |layer: &mut L, bytes: &[u8]| {
             write_all(layer, &file, written, bytes).map_err(|error| Failure::new("write", &error))?;
@@ -204,15 +202,18 @@ pub(crate) fn read_body<L: FileLayer>(
     at: SpilledBody,
     wanted: usize,
 ) -> Result<Vec<u8>, ReadFailure> {
-    let (mut bytes, mut read) = (vec![0; SpilledBody::CHECKSUMS + wanted], 0);
-    while read < bytes.len() {
-        match uninterrupted(|| layer.read(file, u64::from(at.offset) + read as u64, &mut bytes[read..])) {
-            Ok(0) => return Err(ReadFailure::Corrupt),
-            Ok(len) => read += len,
-            Err(_) => return Err(ReadFailure::Unreadable),
+    let read = |layer: &mut L| {
+        let mut bytes = vec![0; SpilledBody::CHECKSUMS + wanted];
+        match read_exactly(layer, file, at.offset.into(), &mut bytes) {
+            Ok(true) => verify_body(at, bytes),
+            Ok(false) | Err(_) => Err(ReadFailure::Unreadable),
         }
+    };
+    match read(layer) {
+        // The first read may have seen another file, which was then overwritten with the right one.
+        Err(ReadFailure::Corrupt) if matches!(fault_of(layer, file, at), Ok(None)) => read(layer),
+        result => result.map_err(|_| ReadFailure::Unreadable),
     }
-    verify_body(at, bytes)
 }
 
 /// Reads bodies, and keeps the last segment open.
@@ -237,13 +238,30 @@ impl<F> SegmentReader<F> {
         at: SpilledBody,
         wanted: usize,
     ) -> Result<Vec<u8>, ReadFailure> {
+        let file = self.open(layer, names, at.segment).map_err(|_| ReadFailure::Unreadable)?;
+        let result = read_body(layer, file, at, wanted);
+        // The next read must find a file that is put in this one's place.
+        self.open.take_if(|_| result.is_err());
+        result
+    }
+
+    /// Why a body is not in its file, if the file's header or size show that.
+    pub(crate) fn fault<L: FileLayer<File = F>>(
+        &mut self,
+        layer: &mut L,
+        names: &Names,
+        at: SpilledBody,
+    ) -> Option<SegmentFault> {
+        let file = self.open(layer, names, at.segment).ok()?;
+        fault_of(layer, file, at).ok()?.filter(|_| read_body(layer, file, at, at.len as usize).is_err())
+    }
+
+    fn open<L: FileLayer<File = F>>(&mut self, layer: &mut L, names: &Names, segment: u32) -> io::Result<&F> {
         let file = match self.open.take() {
-            Some((number, file)) if number == at.segment => file,
-            _ => uninterrupted(|| layer.open(&names.segment(at.segment)))
-                .map_err(|_| ReadFailure::Unreadable)?,
+            Some((number, file)) if number == segment => file,
+            _ => uninterrupted(|| layer.open(&names.segment(segment)))?,
         };
-        let (_, file) = self.open.insert((at.segment, file));
-        read_body(layer, file, at, wanted)
+        Ok(&self.open.insert((segment, file)).1)
     }
 }
 

@@ -54,6 +54,8 @@ pub(crate) enum Extension<'a> {
     DeletionsStored { until: HybridClock, digest: u64 },
     /// The sender has placed the job on fewer nodes than it needs, and keeps no replica. The receiver is to repair it.
     LacksReplicas,
+    /// The sender holds the job and cannot read its body. The receiver is to send a replica.
+    NeedBody,
     /// Jobs of the sender name this node, which it knows as no member. The job's ID is zero.
     AskForgotten(NodeId),
     /// The answer, if the sender was told to forget that node.
@@ -128,6 +130,7 @@ impl<'a> Extension<'a> {
                 (30, *earlier_attempts, &made)
             }
             Extension::LacksReplicas => (35, 0, &Extras::NONE),
+            Extension::NeedBody => (34, 0, &Extras::NONE),
             Extension::AskForgotten(node) | Extension::Forgotten(node) => {
                 made = Extras::NONE.with(NODE, node.bytes());
                 (if matches!(self, Extension::Forgotten(_)) { 37 } else { 36 }, 0, &made)
@@ -200,6 +203,7 @@ impl<'a> Extension<'a> {
                 extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect(),
             ),
             30 => Extension::Progress { earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
+            34 => Extension::NeedBody,
             35 => Extension::LacksReplicas,
             36 => Extension::AskForgotten(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?)),
             37 => Extension::Forgotten(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?)),
@@ -228,6 +232,7 @@ mod tests {
             Extension::InTransit,
             Extension::Progress { earlier_attempts: 2, text: b"half".to_vec() },
             Extension::LacksReplicas,
+            Extension::NeedBody,
             Extension::AskForgotten(NodeId::from_bytes([7; 20])),
             Extension::Forgotten(NodeId::from_bytes([8; 20])),
             Extension::Ended(EndReason::Unanswered),

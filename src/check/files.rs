@@ -306,7 +306,7 @@ pub(super) fn cut(path: &Path, at: u64) -> io::Result<()> {
 
 /// Writes the file anew with the records that can be read. Those of later versions, which cannot be, are kept
 /// only by leaving the file alone.
-fn rewrite(path: &Path, (header, has_references): (FileHeader, bool)) -> io::Result<()> {
+fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     let (dir, name) = split(path);
     let mut layer = OsFiles::new(&dir)?;
     let beside = format!("{name}.repaired");
@@ -317,7 +317,7 @@ fn rewrite(path: &Path, (header, has_references): (FileHeader, bool)) -> io::Res
     let mut records = 0;
     let mut unknown = 0;
     framer.replace(Framer::new(header.salt, HEADER_LEN as u64));
-    bytes.extend_from_slice(&header.encode_for(has_references));
+    bytes.extend_from_slice(&header.encode_as(major));
     let outcome = walk(path, |_, piece| {
         let Piece::Record(record) = piece else {
             unknown += u64::from(matches!(piece, Piece::Unknown));
@@ -353,11 +353,11 @@ fn rewrite(path: &Path, (header, has_references): (FileHeader, bool)) -> io::Res
     layer.sync_dir()
 }
 
-/// The header of a file, and whether its records may refer to segments.
-fn header_of(path: &Path) -> io::Result<(FileHeader, bool)> {
+/// The header of a file, and its major version.
+fn header_of(path: &Path) -> io::Result<(FileHeader, u16)> {
     let mut bytes = [0; HEADER_LEN];
     File::open(path)?.read_exact(&mut bytes)?;
-    Ok((FileHeader::decode(&bytes).map_err(io::Error::other)?.0, FileHeader::allows_references(&bytes)))
+    Ok((FileHeader::decode(&bytes).map_err(io::Error::other)?.0, FileHeader::major_version(&bytes)))
 }
 
 /// Appends the bytes to a file that has `at`; returns how many it has then.

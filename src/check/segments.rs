@@ -10,8 +10,8 @@ use super::jobs::Jobs;
 use super::progress::Progress;
 use super::{Terminal, convert};
 use crate::aof::{
-    Chain, FileLayer, Framer, HEADER_LEN, Names, Record, Rewriter, SEGMENT_HEADER_LEN, SegmentReader,
-    list_segments,
+    Chain, Emptied, FileLayer, Framer, HEADER_LEN, Names, Record, Rewriter, SegmentFault, SegmentReader,
+    emptied, list_segments,
 };
 use crate::disk::OsFiles;
 use crate::types::extras::SPILLED;
@@ -61,7 +61,10 @@ pub(super) fn verify(
     for references in references.chunk_by(|a, b| a.at.segment == b.at.segment) {
         let number = references[0].at.segment;
         let size = sizes.get(&number).copied();
-        if size.is_some_and(|size| size <= SEGMENT_HEADER_LEN) {
+        if size.is_some()
+            && let Ok(Some(Emptied::Marked(key))) = emptied(&mut layer, &names.segment(number), number)
+            && references.iter().all(|reference| reference.at.key == key)
+        {
             continue;
         }
         found.count += 1;
@@ -72,7 +75,11 @@ pub(super) fn verify(
                 .map(|_| reader.read(&mut layer, &names, reference.at, reference.at.len as usize))
             {
                 Some(Ok(_)) => continue,
-                Some(Err(ReadFailure::Unreadable)) => "unreadable",
+                Some(Err(ReadFailure::Unreadable)) => match reader.fault(&mut layer, &names, reference.at) {
+                    Some(SegmentFault::CutOff) => "cut off",
+                    Some(SegmentFault::Foreign) => "foreign",
+                    None => "unreadable",
+                },
                 Some(Err(ReadFailure::Corrupt)) => "corrupt",
                 None => "missing",
             };

@@ -11,7 +11,8 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{OsFiles, Wake};
 use crate::aof::{
-    Failure, FileLayer as _, Names, NewSegment, SEGMENT_HEADER_LEN, Unmoved, read_body, verify_body,
+    Failure, FileLayer as _, Names, NewSegment, SEGMENT_HEADER_LEN, Unmoved, empty_segment, read_body,
+    verify_body,
 };
 use crate::types::{PendingBody, ReadFailure, SpilledBody};
 
@@ -31,7 +32,7 @@ pub(crate) enum Order {
         reserve: u64,
     },
     Delete(Vec<u32>),
-    /// Cut off everything behind their headers.
+    /// Mark them as emptied, and cut off everything behind their headers.
     Empty(Vec<u32>),
 }
 
@@ -181,7 +182,12 @@ impl Shared {
         while let Some(mut bodies) = self.next_reads() {
             for body in bodies.iter().filter(|body| !body.is_abandoned()) {
                 let file = self.open(&mut files, body.at().segment).map_err(|_| ReadFailure::Unreadable);
-                body.complete(file.and_then(|file| read_body(&mut files, &file, body.at(), body.wanted())));
+                let result = file.and_then(|file| read_body(&mut files, &file, body.at(), body.wanted()));
+                if result.is_err() {
+                    // The next read must find a file that is put in this one's place.
+                    let _closed = self.open.lock().files.remove(&body.at().segment);
+                }
+                body.complete(result);
             }
             self.finished.lock().append(&mut bodies);
             (self.wake)();
@@ -236,7 +242,7 @@ impl Shared {
         }
     }
 
-    /// Cuts segments to a size, or deletes them. Does nothing while a backup or a check holds the directory's lock.
+    /// Empties segments, which leaves them this size, or deletes them. Does nothing while a backup or a check holds the directory's lock.
     fn free(&self, files: &mut OsFiles, numbers: Vec<u32>, size: Option<u64>) -> Vec<(u32, Option<u64>)> {
         let directory = files.open_directory();
         if directory
@@ -249,12 +255,36 @@ impl Shared {
             let _closed = self.open.lock().files.remove(number);
             let name = self.names.segment(*number);
             match size {
-                Some(size) => files.open(&name).and_then(|file| files.truncate(&file, size)).is_ok(),
+                Some(_) => empty_segment(files, &name).is_ok(),
                 None => files
                     .remove(&name)
                     .map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |()| true),
             }
         };
         numbers.into_iter().filter(|number| free_one(number)).map(|number| (number, size)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aof::{BodySource, Emptied, emptied};
+    use crate::types::SegmentKey;
+
+    #[test]
+    fn a_segment_is_known_as_emptied_only_after_it_was_emptied() {
+        let dir = std::env::temp_dir().join(format!("disque-emptied-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let (mut files, names) = (OsFiles::new(&dir).unwrap(), Names::new("a"));
+        for key in [SegmentKey::NONE, SegmentKey(Some([0; 3])), SegmentKey(Some([1, 2, 3]))] {
+            let (mut segment, name) = (NewSegment::new(7, key, 0), names.segment(7));
+            segment.add(BodySource::Bytes(b"body"));
+            segment.write(&mut files, &names).unwrap();
+            assert_eq!(emptied(&mut files, &name, 7).unwrap(), None);
+            empty_segment(&mut files, &name).unwrap();
+            assert_eq!(emptied(&mut files, &name, 7).unwrap(), Some(Emptied::Marked(key)));
+            assert_eq!(emptied(&mut files, &name, 8).unwrap(), None);
+        }
+        std::fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -7,17 +7,20 @@
 //! 2. It reports a segment as written only when it is durable, and the log has the format for references.
 //! 3. It deletes an [`unused`] segment only when the records so far are durable and no read needs it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::api::spill::Purpose;
 pub use super::api::spill::{Fetch, SpillLimits};
 use super::features::history::read;
 use super::features::query::dashboard;
-use super::replication::{corrupt, outcome_transfer};
+use super::replication::{outcome_transfer, unreadable};
 use super::store::spill::reads::BodyReads;
 use super::{Effects, Engine, HandedJob};
 use crate::aof::{NewSegment, Unmoved};
-use crate::types::{JobId, NodeId, NodeIndex, PendingBody, ReadFailure, SpillFacts, SpilledBody, UnixMillis};
+use crate::types::{
+    JobId, NodeId, NodeIndex, PendingBody, ReadFailure, SegmentKey, SpillFacts, SpilledBody, UnixMillis,
+};
 
 /// Says when bodies move to segments; `None` stops new segments. The engine must be writing records.
 pub fn set_limits(engine: &mut Engine, limits: Option<SpillLimits>) {
@@ -27,6 +30,25 @@ pub fn set_limits(engine: &mut Engine, limits: Option<SpillLimits>) {
 /// A segment's file has this size, or is gone. Before loading, the driver tells of all that exist.
 pub fn set_segment_size(engine: &mut Engine, number: u32, size: Option<u64>) {
     engine.store.memory.segments.set_size(number, size);
+}
+
+/// The segments that are as long as a header.
+pub(crate) fn header_only(engine: &Engine) -> Vec<u32> {
+    engine.store.memory.segments.header_only()
+}
+
+/// Before loading: the jobs that records place in this segment have ended.
+pub(crate) fn set_emptied(engine: &mut Engine, number: u32, key: SegmentKey) {
+    engine.store.memory.segments.set_emptied(number, key);
+}
+
+/// The last body that is referred to in each segment. Visits all jobs if there are segments.
+pub(crate) fn last_bodies(engine: &Engine) -> impl Iterator<Item = SpilledBody> {
+    let mut last = BTreeMap::new();
+    for at in engine.store.spilled_bodies().take(engine.store.memory.segments.totals().bodies as usize) {
+        last.entry(at.segment).and_modify(|known| *known = at.max(*known)).or_insert(at);
+    }
+    last.into_values()
 }
 
 /// After loading: the segments that jobs refer to and that do not exist.
@@ -122,13 +144,14 @@ pub fn written(engine: &mut Engine, now: UnixMillis, number: u32, result: Option
     engine.store.segment_was_written(number, result);
 }
 
-/// A read has failed. True if this node drops its copy: the body is corrupt, or stays unreadable while another node has one.
+/// A read has failed. True if the body is corrupt, and this node drops its copy. An unreadable one is requested from other nodes.
 pub fn read_failed(engine: &mut Engine, now: UnixMillis, body: &PendingBody, out: &mut Effects) -> bool {
     step(engine, now, out, |engine, out| {
-        let (store, id, at) = (&mut engine.store, body.job(), body.at());
-        let is_lost = body.failure() == Some(ReadFailure::Corrupt)
-            || store.spiller.unreadable.persists(at, store.rt.now) && corrupt::has_other_replica(store, &id);
-        is_lost && drop_body(engine, id, at, out)
+        if body.failure() == Some(ReadFailure::Corrupt) {
+            return drop_body(engine, body.job(), body.at(), out);
+        }
+        engine.replicator.request_body(&mut engine.store, body.job(), body.at(), out);
+        false
     })
 }
 
@@ -174,6 +197,10 @@ pub fn resume(engine: &mut Engine, now: UnixMillis, fetch: Fetch, out: &mut Effe
             },
             Purpose::Bulk { asked_by, request } => {
                 features.bulk.resume_bulk(store, replicator, (asked_by, request), &reads, out);
+            }
+            Purpose::Body { id, to } => {
+                let Some(node) = find(&to) else { return };
+                unreadable::send_body(store, id, node, &reads, out);
             }
             Purpose::Outcome { id, to } => {
                 let Some(node) = find(&to) else { return };

@@ -250,7 +250,8 @@ mod tests {
 
     #[test]
     fn nothing_passes_a_body_that_is_not_read() {
-        let at = crate::types::SpilledBody { segment: 1, offset: 16, len: 3 };
+        let at =
+            crate::types::SpilledBody { segment: 1, offset: 16, len: 3, key: crate::types::SegmentKey::NONE };
         let body = PendingBody::whole(crate::types::JobId::from_bytes([0; 24]), at);
         let mut output = Output::new();
         output.bytes_mut().extend_from_slice(b"one");

@@ -238,7 +238,7 @@ pub const MAX_ENDED_IN: usize = 4096;
 /// In an outcome: the time of a purge that does not remove it, eight bytes. No field of SHOW.
 #[cfg(feature = "server")]
 pub(crate) const SURVIVES_PURGE: Tag = Tag(65);
-/// In a record or an outcome: segment, offset and length of its body, four bytes each. It never leaves the node.
+/// In a record or an outcome: segment, offset and length of its body, four bytes each, and the segment's key. It never leaves the node.
 pub(crate) const SPILLED: Tag = Tag(70);
 /// Most bytes of a key.
 pub const MAX_KEY: usize = 1024;

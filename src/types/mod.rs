@@ -53,5 +53,5 @@ pub use policy::{HybridClock, PolicyRow, Stamp};
 pub use search::{FoundJob, JobSearch, Piece, Place};
 pub(crate) use spelling::nearest;
 pub use spilled::{PendingBody, ReadFailure, SpilledBody};
-pub(crate) use spilled::{SpillFacts, SpillState};
+pub(crate) use spilled::{SegmentKey, SpillFacts, SpillState};
 pub use time::{Ctime, DurationError, Millis, Span32, UnixMillis, parse_instant};

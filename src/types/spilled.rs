@@ -15,6 +15,18 @@ pub struct SpilledBody {
     pub offset: u32,
     /// The length of the body.
     pub len: u32,
+    pub(crate) key: SegmentKey,
+}
+
+/// Tells a segment from those with the same number that other nodes have written, or this one at another time.
+///
+/// References hold it, and checksums cover it. Three bytes are what a job's record in memory has to spare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SegmentKey(pub(crate) Option<[u8; 3]>);
+
+impl SegmentKey {
+    /// The segments of release 0.2 have none.
+    pub(crate) const NONE: SegmentKey = SegmentKey(None);
 }
 
 impl SpilledBody {
@@ -28,20 +40,18 @@ impl SpilledBody {
         SpilledBody::CHECKSUMS as u64 + u64::from(self.len)
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; 12] {
-        let mut bytes = [0; 12];
-        for (field, number) in bytes.as_chunks_mut().0.iter_mut().zip([self.segment, self.offset, self.len]) {
-            *field = number.to_le_bytes();
-        }
-        bytes
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        let place = [self.segment, self.offset, self.len].map(u32::to_le_bytes);
+        [place.as_flattened(), self.key.0.as_slice().as_flattened()].concat()
     }
 
     /// The reference in the extras of a record or an outcome.
     #[inline]
     pub fn of(extras: &Extras<'_>) -> Option<SpilledBody> {
-        let (&[segment, offset, len], []) = extras.get(SPILLED)?.as_chunks() else { return None };
+        let (&[segment, offset, len], key) = extras.get(SPILLED)?.as_chunks() else { return None };
+        let key = if key.is_empty() { SegmentKey::NONE } else { SegmentKey(Some(key.try_into().ok()?)) };
         let [segment, offset, len] = [segment, offset, len].map(u32::from_le_bytes);
-        Some(SpilledBody { segment, offset, len })
+        Some(SpilledBody { segment, offset, len, key })
     }
 }
 
@@ -49,9 +59,9 @@ impl SpilledBody {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadFailure {
-    /// Its bytes are wrong or missing. This copy is lost.
+    /// Its bytes are wrong. This copy is lost.
     Corrupt,
-    /// The system refused the read. A later one may succeed.
+    /// The system refused the read, or the file is cut off or another one. A later read may succeed.
     Unreadable,
 }
 

@@ -65,6 +65,7 @@ mod rolling;
 mod secret;
 mod spill;
 mod spill_faults;
+mod spill_files;
 mod startup;
 mod tenant_guides;
 mod tenants;

@@ -6,11 +6,13 @@ use std::process::Command;
 use disque::resp::Value;
 
 use crate::acl::{all_text, is_denied, log_in};
+use crate::aof::kill;
+use crate::spill;
+use crate::spill_faults::tool;
 use crate::support::{Connection, Scratch, Server};
 use crate::tools::{bodies, info_number, launch, text, wait_until, words};
 
-/// Checks a copy of the directory as it was recorded, and again after this version has rewritten it.
-fn open(commit: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Connection, &str)) -> Scratch {
+fn copy_of(commit: &str) -> Scratch {
     let dir = Scratch::new();
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(commit);
     assert!(
@@ -22,7 +24,13 @@ fn open(commit: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Con
             .expect("cp runs")
             .success()
     );
-    let table = std::fs::read_to_string(recorded.join("nodes.conf")).expect("there is a node table");
+    dir
+}
+
+/// Checks a copy of the directory as it was recorded, and again after this version has rewritten it.
+fn open(commit: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Connection, &str)) -> Scratch {
+    let dir = copy_of(commit);
+    let table = std::fs::read_to_string(dir.path().join("nodes.conf")).expect("there is a node table");
     for _ in 0..2 {
         let mut server =
             launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 {options}")));
@@ -66,27 +74,73 @@ fn data_of_27c2d30_opens_whole() {
 
 #[test]
 fn data_of_3518359_opens_whole() {
-    open("3518359", "--appendonly yes", 16, |server, operator, part| {
-        for (request, expected) in [
-            ("QPEEK $.extras 1", "high"),
-            ("SHOW KEY $.extras key", "region eu"),
-            ("JSCAN BUSYLOOP QUEUE $.extras REPLY all", "group g"),
-            ("QREAD $.kept", "retained"),
-            ("JSCAN BUSYLOOP STATE done REPLY all", "outcome"),
-            ("JSCAN BUSYLOOP QUEUE $.failing.dead REPLY all", "smtp"),
-            ("QPEEK $.purged 9", "spared"),
-            ("QCONF GET $.any ttl", "18250d"),
-            ("QBINDINGS $.topic", "region = eu"),
-            ("CRON GET $", "Europe/Berlin"),
-            ("CRON GET $", "paused"),
-        ] {
-            shows(operator, &request.replace('$', part), expected);
-        }
-        let mut worker = log_in(server, "worker");
-        assert_eq!(worker.run("CLIENT SETNAME w"), Value::ok());
-        assert_eq!(is_denied(&worker.run(&format!("GETJOB NOHANG FROM {part}.empty"))), part == "base");
-        assert!(is_denied(&worker.run("ACL LIST")));
+    open("3518359", "--appendonly yes", 16, has_extensions);
+}
+
+fn has_extensions(server: &Server, operator: &mut Connection, part: &str) {
+    for (request, expected) in [
+        ("QPEEK $.extras 1", "high"),
+        ("SHOW KEY $.extras key", "region eu"),
+        ("JSCAN BUSYLOOP QUEUE $.extras REPLY all", "group g"),
+        ("QREAD $.kept", "retained"),
+        ("JSCAN BUSYLOOP STATE done REPLY all", "outcome"),
+        ("JSCAN BUSYLOOP QUEUE $.failing.dead REPLY all", "smtp"),
+        ("QPEEK $.purged 9", "spared"),
+        ("QCONF GET $.any ttl", "18250d"),
+        ("QBINDINGS $.topic", "region = eu"),
+        ("CRON GET $", "Europe/Berlin"),
+        ("CRON GET $", "paused"),
+    ] {
+        shows(operator, &request.replace('$', part), expected);
+    }
+    let mut worker = log_in(server, "worker");
+    assert_eq!(worker.run("CLIENT SETNAME w"), Value::ok());
+    assert_eq!(is_denied(&worker.run(&format!("GETJOB NOHANG FROM {part}.empty"))), part == "base");
+    assert!(is_denied(&worker.run("ACL LIST")));
+}
+
+fn has_spilled_bodies(operator: &mut Connection, part: &str) {
+    let body = |name: &str| format!("{part}-{name}-{:0300}", 0);
+    assert_eq!(bodies(&operator.run(&format!("QPEEK {part}.spilled 9"))), ["1", "2", "3"].map(body));
+    assert_eq!(bodies(&operator.run(&format!("QPEEK {part}.bounced.dead 9"))), [body("dead")]);
+    assert_eq!(bodies(&operator.run(&format!("QREAD {part}.archive"))), [body("retained")]);
+}
+
+#[test]
+fn data_of_b9bbd65_opens_whole_with_its_segments() {
+    assert_eq!(tool(copy_of("b9bbd65").path(), "disque.aof", "").code, Some(0));
+    open("b9bbd65", "--appendonly yes", 24, |server, operator, part| {
+        assert_eq!(info_number(operator, "spill_bodies"), 10);
+        has_extensions(server, operator, part);
+        has_spilled_bodies(operator, part);
     });
+}
+
+#[test]
+fn new_segments_join_those_of_b9bbd65_in_a_format_that_it_refuses() {
+    let dir = copy_of("b9bbd65");
+    let (server, mut client) = spill::start(dir.path(), "");
+    spill::push_out(&mut client, "filler");
+    assert_eq!(spill::major_version(dir.path()), 3);
+    kill(server);
+    assert_eq!(tool(dir.path(), "disque.aof", "").code, Some(0));
+    let (_server, mut client) = spill::start(dir.path(), "");
+    assert_eq!(spill::take(&mut client, "filler", 3000), Vec::from_iter(0..3000));
+    ["base", "log"].into_iter().for_each(|part| has_spilled_bodies(&mut client, part));
+}
+
+/// That release left such a file when it freed a full disk, so the node must start.
+#[test]
+fn a_segment_of_b9bbd65_with_only_its_header_is_reported() {
+    let dir = copy_of("b9bbd65");
+    let path = dir.path().join("disque.aof.1.bodies");
+    std::fs::write(&path, &std::fs::read(&path).expect("it exists")[..16]).expect("it is writable");
+    let checked = tool(dir.path(), "disque.aof", "");
+    assert!(checked.code == Some(1) && checked.stdout.contains("cut off"), "{checked:?}");
+    let (_server, mut client) = spill::start(dir.path(), "");
+    has_spilled_bodies(&mut client, "log");
+    let log = std::fs::read_to_string(dir.path().join("log")).expect("there is a log");
+    assert!(log.contains("a segment has lost its bodies"), "{log}");
 }
 
 #[test]

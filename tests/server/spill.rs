@@ -75,7 +75,7 @@ fn field(shown: &Value, name: &str) -> Value {
     fields[fields.iter().position(|value| *value == Value::bulk(name)).expect("the field exists") + 1].clone()
 }
 
-fn major_version(dir: &Path) -> u8 {
+pub fn major_version(dir: &Path) -> u8 {
     let logs = files(dir).into_iter().filter(|name| name.ends_with(".log") || name.ends_with(".base"));
     logs.filter_map(|name| fs::read(dir.join(name)).ok()?.get(8).copied()).max().expect("there is a log")
 }
@@ -100,7 +100,7 @@ fn a_backlog_of_five_times_the_memory_survives_a_kill_and_gives_the_disk_back() 
         "while jobs fit, nothing changes"
     );
     add(&mut client, "q", 500..10_000, "");
-    assert_eq!(major_version(dir.path()), 2);
+    assert_eq!(major_version(dir.path()), 3);
     assert_eq!(client.run("DEBUG AUDIT"), Value::ok());
     kill(server);
     let (_server, mut client) = start(dir.path(), "");

@@ -14,14 +14,14 @@ use crate::spill::{add, body, fill, join, number_of, push_out, rewrite, segments
 use crate::support::{Scratch, Server, decode, run_again, runs_again, skip_without};
 use crate::tools::{Outcome, bodies, finish, info, info_number, run_to_end, wait_until, words};
 
-fn tool(dir: &Path, args: &str, answer: &str) -> Outcome {
+pub fn tool(dir: &Path, args: &str, answer: &str) -> Outcome {
     let mut command = Command::new(env!("CARGO_BIN_EXE_disque-check-aof"));
     command.args(words(args)).current_dir(dir);
     finish(command, answer.as_bytes())
 }
 
 /// The segment with the body of this number, and where that begins.
-fn place_of(dir: &Path, number: usize) -> (std::path::PathBuf, u64) {
+pub fn place_of(dir: &Path, number: usize) -> (std::path::PathBuf, u64) {
     let wanted = body(number);
     let find = |path: std::path::PathBuf| {
         let at = fs::read(&path).ok()?.windows(wanted.len()).position(|part| part == wanted.as_bytes())?;
@@ -41,7 +41,7 @@ fn damage(dir: &Path, number: usize) {
 }
 
 /// Fetches and acknowledges jobs as a worker that reconnects would, until it has so many different ones.
-fn work(server: &Server, queue: &str, count: usize) -> BTreeSet<usize> {
+pub fn work(server: &Server, queue: &str, count: usize) -> BTreeSet<usize> {
     let mut numbers = BTreeSet::new();
     wait_until("the worker has its jobs", || {
         let mut worker = server.connect();
@@ -86,7 +86,7 @@ fn corrupt_and_unreadable_bodies_are_restored_from_a_replica() {
     assert_eq!(info_number(&mut client, "spill_corrupt_bodies"), 1);
     fs::remove_file(place_of(dirs[0].path(), 20_000).0).expect("it exists");
     // One read each, so that the failures of all ten add up at the same time.
-    wait_until("the replicas are given up", || {
+    wait_until("the other node has sent the bodies", || {
         let mut peeking = first.connect();
         peeking.send_raw(b"QPEEK r 10\r\nQUIT\r\n");
         decode(&peeking.rest()).is_some()

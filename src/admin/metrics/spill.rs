@@ -22,7 +22,7 @@ pub(super) const FAMILIES: [Family; 11] = [
         |facts| facts.cached_reads),
     super::family!(Gauge "disque_spill_pending_reads" [""] "Reads that wait for the disk.", |facts| facts.pending_reads),
     super::family!(Counter "disque_spill_read_errors_total" [""] "Reads that the system refused.", |facts| facts.read_errors),
-    super::family!(Counter "disque_spill_corrupt_bodies_total" [""] "Copies of jobs dropped because their bodies were corrupt or unreadable.",
+    super::family!(Counter "disque_spill_corrupt_bodies_total" [""] "Copies of jobs dropped because their bodies were corrupt.",
         |facts| facts.corrupt_bodies),
 ];
 

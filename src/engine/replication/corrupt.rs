@@ -1,11 +1,10 @@
-//! A replica whose spilled body is lost is dropped, and the other holders are asked to replace it.
+//! A replica whose spilled body is corrupt is dropped, and the other holders are asked to replace it.
 
 use super::pending::Then;
 use super::{Replicator, ack};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::Refusal;
 use crate::engine::store::Store;
-use crate::engine::store::job::Job;
 use crate::engine::store::phase::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
 
@@ -27,7 +26,7 @@ impl Replicator {
             job = %id,
             segment = at.segment,
             other_holders = others.len(),
-            "a spilled body is corrupt or unreadable; this node drops its copy of the job"
+            "a spilled body is corrupt; this node drops its copy of the job"
         );
         let then = match store.jobs[index].phase {
             Phase::Replicating => self.end_waiting(store, index),
@@ -42,12 +41,4 @@ impl Replicator {
         }
         true
     }
-}
-
-/// Whether a node that is in reach has confirmed a replica of the job.
-pub(crate) fn has_other_replica(store: &Store, id: &JobId) -> bool {
-    let others = store.nodes.without_leaving(store.nodes.responsive());
-    let is_held =
-        |job: &Job| !job.is_at_most_once() && !job.replicas.confirmed().intersection(others).is_empty();
-    store.jobs.find(id).is_some_and(|index| is_held(&store.jobs[index]))
 }

@@ -14,7 +14,7 @@
 //! they make no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
 
 use super::pending::Then;
-use super::{Replicator, ack, copy, create};
+use super::{Replicator, ack, copy, create, unreadable};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::JobIndex;
@@ -114,6 +114,7 @@ pub(super) fn send_successor_ahead(
             store.add_holders(next, nodes);
             let missing =
                 u32::from(store.jobs[next].replicate).saturating_sub(store.jobs[next].holders().len());
+            unreadable::note_source(store, next, id);
             copy::copy_to_more(store, next, missing, out);
             unserved = nodes.without(store.takers_of(next));
         }

@@ -23,6 +23,7 @@ impl Replicator {
             Lifecycle::NodeBack(node) => self.peer_is_back(store, node),
             Lifecycle::NodeAnswers(node) => {
                 self.batch_parts.repeat_withdrawals(store, node, out);
+                self.body_requests.send_unsent(store, node, out);
                 self.link_can_be_used(store, node, out);
             }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(store, node),

@@ -25,6 +25,7 @@ pub(crate) mod release;
 pub(crate) mod repair;
 pub(crate) mod replica;
 pub(crate) mod sequence;
+pub(crate) mod unreadable;
 
 use crate::types::UnixMillis;
 use batch::Batches;
@@ -37,6 +38,7 @@ use recovery::Recovery;
 use release::Releases;
 use repair::RepairScan;
 use sequence::Places;
+use unreadable::BodyRequests;
 
 /// The replication work that is under way.
 pub(crate) struct Replicator {
@@ -47,6 +49,7 @@ pub(crate) struct Replicator {
     places: Places,
     repair: RepairScan,
     recovery: Recovery,
+    body_requests: BodyRequests,
     keepalives: Keepalives,
     drain: Drain,
     outcome_transfer: OutcomeTransfer,
@@ -64,6 +67,7 @@ impl Replicator {
             places: Places::default(),
             repair: RepairScan::default(),
             recovery: Recovery::default(),
+            body_requests: BodyRequests::default(),
             keepalives: Keepalives::default(),
             drain: Drain::default(),
             outcome_transfer: OutcomeTransfer::default(),

@@ -25,6 +25,7 @@ impl Replicator {
         confirm: Confirm,
         out: &mut Effects,
     ) {
+        self.take_requested_body(store, &image);
         // Silence makes the other node ask somebody else.
         let name = store.queues.find(&image.queue);
         let is_taken = takes_copies(store, &image, name) || release::is_requested(store, sender, &image);

@@ -15,7 +15,7 @@ use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{fencing, prepared};
 use crate::engine::replication::copy::Confirm;
-use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer};
+use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer, unreadable};
 use crate::types::{Filter, FilterError, JobId, NodeId, NodeIndex, UnixMillis};
 
 impl Engine {
@@ -185,6 +185,7 @@ impl Engine {
             Some(Extension::LacksReplicas) => {
                 self.replicator.lacks_replicas_message(&mut self.store, job, out)
             }
+            Some(Extension::NeedBody) => unreadable::body_requested(&mut self.store, sender, job, out),
             Some(Extension::AskForgotten(node)) => self.store.ask_forgotten_message(sender, node, out),
             Some(Extension::Forgotten(node)) => {
                 self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
@@ -207,15 +208,10 @@ impl Engine {
                 outcome_transfer::outcome_offered(&mut self.store, sender, job, left, &extras, out)
             }
             Some(Extension::OutcomeStored { is_new }) => self.replicator.outcome_stored(sender, job, is_new),
-            Some(Extension::Forward { request, command }) => fencing::forward_message(
-                &mut self.store,
-                &mut self.replicator,
-                sender,
-                job,
-                request,
-                &command,
-                out,
-            ),
+            Some(Extension::Forward { request, command }) => {
+                let Engine { store, replicator, .. } = self;
+                fencing::forward_message(store, replicator, sender, job, request, &command, out)
+            }
             Some(Extension::Forwarded { request, result }) => {
                 self.features.forwards.forwarded_message(&mut self.store, sender, request, &result, out);
                 self.features.continue_chains(&mut self.store, &mut self.replicator, &mut self.searches, out);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{AofError, OpenFile, lock, origin, place, policy, unloaded};
+use super::{AofError, OpenFile, lock, origin, place, policy, segments, unloaded};
 use crate::admin::Loading;
 use crate::aof::{LoadError, Loader, MissingFile, Names, Record, Step};
 use crate::config::{Configuration, Setting};
@@ -26,6 +26,8 @@ pub(crate) struct Load {
     files: OsFiles,
     names: Names,
     has_begun: bool,
+    /// A segment has lost bodies whose jobs may not have ended.
+    has_lost_bodies: bool,
     lock: Lock,
     started: UnixMillis,
     begin: Instant,
@@ -54,7 +56,17 @@ impl Load {
             unloaded::warn_of_unloaded(config);
         }
         let begin = Instant::now();
-        Ok(Some(Load { loader, files, names, has_begun: false, lock, started: now, begin, told: begin }))
+        Ok(Some(Load {
+            loader,
+            files,
+            names,
+            has_begun: false,
+            has_lost_bodies: false,
+            lock,
+            started: now,
+            begin,
+            told: begin,
+        }))
     }
 
     /// What INFO tells.
@@ -87,12 +99,14 @@ impl Load {
     /// Whether records are missing that somebody may have been told of.
     fn is_incomplete(&self) -> bool {
         let summary = self.loader.summary();
-        summary.damage_count > 0 || !summary.tails.is_empty()
+        summary.damage_count > 0 || !summary.tails.is_empty() || self.has_lost_bodies
     }
 
     /// Refuses to start without a segment: it may only have been left behind, and deliveries of its jobs would fail.
     fn check_segments(&self, engine: &Engine) -> Result<(), AofError> {
-        let Some(first) = spill::missing(engine).next() else { return Ok(()) };
+        let Some(first) = spill::missing(engine).next() else {
+            return segments::check_contents(&mut self.files.clone(), &self.names, engine);
+        };
         tracing::error!(
             segments = spill::missing(engine).count(),
             "files with the bodies of jobs are missing; put them back, or drop their jobs with disque-check-aof --fix"
@@ -135,6 +149,8 @@ impl Server {
         let engine = &mut self.engine;
         if !std::mem::replace(&mut load.has_begun, true) {
             self.spill.open((load.files.clone(), load.names.clone()), engine, &self.waker)?;
+            load.has_lost_bodies =
+                segments::note_emptied(&mut load.files, &load.names, engine).map_err(AofError::Io)?;
         }
         let step = load.slice(&mut |record| engine.restore(record)).map_err(AofError::Load)?;
         if step == Step::More {

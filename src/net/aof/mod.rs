@@ -8,6 +8,7 @@ mod gate;
 mod load;
 mod references;
 mod rewrite;
+mod segments;
 mod unloaded;
 
 use std::os::unix::fs::FileExt as _;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::owner::{Owner, body_of_job, body_of_outcome};
-use crate::aof::{BodySource, NewSegment};
+use crate::aof::{BodySource, NewSegment, segment_key};
 use crate::engine::api::spill::SpillLimits;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -202,7 +202,9 @@ impl Collector {
         let copied = bodies
             .iter()
             .map(|(.., source)| if let BodySource::Bytes(bytes) = source { bytes.len() } else { 0 });
-        let mut segment = NewSegment::new(number, if is_worth_it { copied.sum() } else { 0 });
+        let ids = bodies.iter().map(|(_, owner, _)| store.id_of(*owner));
+        let key = segment_key(store.nodes.me(), store.rt.now, ids);
+        let mut segment = NewSegment::new(number, key, if is_worth_it { copied.sum() } else { 0 });
         let (mut owners, mut shared) = (Vec::new(), BTreeMap::new());
         self.weight = 0;
         for (order, owner, source) in bodies {

@@ -7,7 +7,6 @@ mod collect;
 mod owner;
 pub(crate) mod reads;
 pub(crate) mod segments;
-mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::types::{Extras, JobId, Millis, ReadFailure, SpilledBody, UnixMillis};
 use collect::{Arrivals, Collector, Search};
 use owner::Owner;
-use unreadable::Unreadable;
 
 /// How many segments are written at a time.
 const MOST_UNDER_WAY: usize = 2;
@@ -54,7 +52,8 @@ pub(crate) struct Spiller {
     next_compaction: UnixMillis,
     /// The driver has many reads to do, so background work should add none.
     pub(crate) are_reads_behind: bool,
-    pub(crate) unreadable: Unreadable,
+    /// Dead letters and moved jobs that were sent with spilled bodies, and the jobs that they replace.
+    pub(crate) sources: BTreeMap<JobId, JobId>,
 }
 
 /// What a piece of work has led to.

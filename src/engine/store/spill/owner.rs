@@ -53,19 +53,28 @@ impl Store {
     /// Replaces a body by the place of an equal one, and logs that.
     pub(super) fn refer_to(&mut self, owner: Owner, at: SpilledBody) {
         match owner {
-            Owner::Job(slot) => {
-                let index = JobIndex(slot);
-                self.replace_body(index, JobBody::Spilled(at));
-                if self.jobs[index].has_extras() {
-                    self.reserve_memory_for(index);
-                }
-                self.mark_changed(index, Change::New);
-            }
+            Owner::Job(slot) => self.store_body(JobIndex(slot), JobBody::Spilled(at)),
             Owner::Outcome(id) => {
                 let outcome = self.outcomes.get(&id).expect("its body was just compared");
                 self.replace_outcome(id, outcome.until, spill_retained_body(&outcome.extras, at));
             }
         }
+    }
+
+    /// Replaces a job's body by an equal one in memory, if it is spilled.
+    pub(crate) fn replace_spilled_body(&mut self, index: JobIndex, body: JobBody) {
+        if let Some(at) = self.jobs[index].body.spilled() {
+            self.memory.segments.note_compacted(at.segment);
+            self.store_body(index, body);
+        }
+    }
+
+    fn store_body(&mut self, index: JobIndex, body: JobBody) {
+        self.replace_body(index, body);
+        if self.jobs[index].has_extras() {
+            self.reserve_memory_for(index);
+        }
+        self.mark_changed(index, Change::New);
     }
 
     /// Removes the retained job from an outcome, if its body is at this place. Other holders have their own.
@@ -97,9 +106,13 @@ impl Store {
         }
     }
 
-    pub(crate) fn audit_segments(&self) -> Result<(), String> {
+    /// The place of each spilled body, once for each of its owners.
+    pub(crate) fn spilled_bodies(&self) -> impl Iterator<Item = SpilledBody> {
         let of_jobs = self.jobs.iter().filter_map(|(_, job)| job.body.spilled());
-        let of_outcomes = self.outcomes.from(0).filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras));
-        self.memory.segments.audit(of_jobs.chain(of_outcomes))
+        of_jobs.chain(self.outcomes.from(0).filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras)))
+    }
+
+    pub(crate) fn audit_segments(&self) -> Result<(), String> {
+        self.memory.segments.audit(self.spilled_bodies())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::aof::SEGMENT_HEADER_LEN;
-use crate::types::SpilledBody;
+use crate::types::{SegmentKey, SpilledBody};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Segment {
@@ -14,8 +14,10 @@ struct Segment {
     referenced_bytes: u64,
     /// It is being written, or its bodies are being assigned to their jobs.
     is_new: bool,
-    /// Some of its bodies live on in other segments.
+    /// Some of its bodies live on in other segments, or in memory.
     was_compacted: bool,
+    /// The file is the segment with this key, emptied to free a full disk.
+    emptied: Option<SegmentKey>,
 }
 
 impl Segment {
@@ -124,10 +126,17 @@ impl Segments {
 
     /// Whether a record's body was given up with its segment.
     pub(crate) fn is_emptied(&self, at: SpilledBody) -> bool {
-        self.rows
-            .get(&at.segment)
-            .and_then(|segment| segment.size)
-            .is_some_and(|size| size <= SEGMENT_HEADER_LEN)
+        self.rows.get(&at.segment).is_some_and(|segment| segment.emptied == Some(at.key))
+    }
+
+    pub(crate) fn set_emptied(&mut self, number: u32, key: SegmentKey) {
+        self.change(number, |segment| segment.emptied = Some(key));
+    }
+
+    /// The segments that are as long as a header.
+    pub(crate) fn header_only(&self) -> Vec<u32> {
+        let rows = self.rows.iter().filter(|(_, segment)| segment.size == Some(SEGMENT_HEADER_LEN));
+        rows.map(|(number, _)| *number).collect()
     }
 
     /// Loading drops a record with this reference. No later record will release it.

@@ -66,7 +66,7 @@ kinds! {
     MemoryHigh = "memory-high",
     /// 97 % are.
     MemoryFull = "memory-full",
-    /// Most reads of spilled bodies fail. The node drops replicas that stay unreadable.
+    /// Most reads of spilled bodies fail.
     ReadErrors = "read-errors",
 }
 
@@ -92,7 +92,7 @@ impl Kind {
     /// Whether the node may lose what it has confirmed.
     pub fn loses_data(self, aof: Option<SyncPolicy>) -> bool {
         match self {
-            Kind::DiskLoss | Kind::NodeLoss | Kind::ReadErrors => true,
+            Kind::DiskLoss | Kind::NodeLoss => true,
             Kind::Crash | Kind::CrashMidStep => aof.is_none(),
             Kind::PowerLoss => aof != Some(SyncPolicy::Always),
             _ => false,

@@ -172,10 +172,7 @@ impl Operator {
         if kind == Kind::NodeLoss {
             self.retire(cluster, node);
         }
-        if loses_data
-            && !matches!(kind, Kind::CrashMidStep | Kind::ReadErrors)
-            && (kind != Kind::PowerLoss || self.aof.is_none())
-        {
+        if loses_data && kind != Kind::CrashMidStep && (kind != Kind::PowerLoss || self.aof.is_none()) {
             cluster.census.clear(node, now);
         }
         // A rewrite must not be noticeable, so the model is not told of it.

@@ -1,0 +1,113 @@
+//! The header of a segment: which segment a file is, and whether it was emptied on purpose.
+//!
+//! | offset | size | field                                                          |
+//! |--------|------|----------------------------------------------------------------|
+//! | 0      | 8    | magic: `DQAOFSEG`, or `DQAOFEND` if it was emptied             |
+//! | 8      | 1    | version: 2, or 1 without a key                                 |
+//! | 9      | 3    | the key; zeros in version 1                                    |
+//! | 12     | 4    | the number, little-endian                                      |
+//!
+//! A body that passes its checksums is valid whatever the header says. The header only explains a failure.
+
+use std::io;
+
+use super::layer::{FileLayer, uninterrupted, write_all};
+use crate::types::{JobId, NodeId, SegmentKey, SpilledBody, UnixMillis};
+
+/// The length of a segment's header.
+pub(crate) const SEGMENT_HEADER_LEN: u64 = 16;
+
+type Header = [u8; SEGMENT_HEADER_LEN as usize];
+
+const MAGIC: [u8; 8] = *b"DQAOFSEG";
+const MAGIC_EMPTIED: [u8; 8] = *b"DQAOFEND";
+
+/// Why a file does not have a body that a record places in it. The right file may still be put back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SegmentFault {
+    CutOff,
+    /// Another node wrote it, or this one at another time.
+    Foreign,
+}
+
+/// A segment of which only the header is left, and whose jobs count as ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Emptied {
+    /// It was emptied to free a full disk.
+    Marked(SegmentKey),
+    /// Release 0.2 left no mark, so it may as well have been cut off.
+    Unmarked,
+}
+
+/// The key of a segment that a node writes at this time for these jobs.
+pub(crate) fn segment_key(node: NodeId, now: UnixMillis, jobs: impl Iterator<Item = JobId>) -> SegmentKey {
+    let start = crc32c::crc32c_append(crc32c::crc32c(node.bytes()), &now.0.to_le_bytes());
+    let [key @ .., _] = jobs.fold(start, |sum, id| crc32c::crc32c_append(sum, id.bytes())).to_le_bytes();
+    SegmentKey(Some(key))
+}
+
+pub(super) fn header(number: u32, key: SegmentKey) -> Header {
+    let mut header = Header::default();
+    header[..8].copy_from_slice(&MAGIC);
+    header[8] = if key.0.is_some() { 2 } else { 1 };
+    header[9..12].copy_from_slice(&key.0.unwrap_or_default());
+    header[12..].copy_from_slice(&number.to_le_bytes());
+    header
+}
+
+/// Fills `bytes` from this offset on. False if the file ends before.
+pub(super) fn read_exactly<L: FileLayer>(
+    layer: &mut L,
+    file: &L::File,
+    offset: u64,
+    bytes: &mut [u8],
+) -> io::Result<bool> {
+    let mut read = 0;
+    while read < bytes.len() {
+        match uninterrupted(|| layer.read(file, offset + read as u64, &mut bytes[read..]))? {
+            0 => return Ok(false),
+            len => read += len,
+        }
+    }
+    Ok(true)
+}
+
+/// What the header and the size of a file say against it having this body.
+pub(super) fn fault_of<L: FileLayer>(
+    layer: &mut L,
+    file: &L::File,
+    at: SpilledBody,
+) -> io::Result<Option<SegmentFault>> {
+    let mut found = Header::default();
+    if read_exactly(layer, file, 0, &mut found)? && found != header(at.segment, at.key) {
+        return Ok(Some(SegmentFault::Foreign));
+    }
+    let size = uninterrupted(|| layer.size(file))?;
+    Ok((size < u64::from(at.offset) + at.size()).then_some(SegmentFault::CutOff))
+}
+
+/// Frees the space of a segment, and marks it so that it is not taken for one that was cut off.
+pub(crate) fn empty_segment<L: FileLayer>(layer: &mut L, name: &str) -> io::Result<()> {
+    let file = uninterrupted(|| layer.open(name))?;
+    let mark = |layer: &mut L| write_all(layer, &file, 0, &MAGIC_EMPTIED).and_then(|()| layer.sync(&file));
+    let marked = mark(layer);
+    uninterrupted(|| layer.truncate(&file, SEGMENT_HEADER_LEN))?;
+    // A copy-on-write file system needs free space even to overwrite.
+    marked.or_else(|_| mark(layer))
+}
+
+/// Whether the file with this name is the emptied segment with this number.
+pub(crate) fn emptied<L: FileLayer>(layer: &mut L, name: &str, number: u32) -> io::Result<Option<Emptied>> {
+    let (file, mut found) = (uninterrupted(|| layer.open(name))?, Header::default());
+    if uninterrupted(|| layer.size(&file))? != SEGMENT_HEADER_LEN
+        || !read_exactly(layer, &file, 0, &mut found)?
+    {
+        return Ok(None);
+    }
+    if found == header(number, SegmentKey::NONE) {
+        return Ok(Some(Emptied::Unmarked));
+    }
+    let key = SegmentKey((found[8] != 1).then_some([found[9], found[10], found[11]]));
+    let is_marked = found[..8] == MAGIC_EMPTIED && found[8..] == header(number, key)[8..];
+    Ok(is_marked.then_some(Emptied::Marked(key)))
+}

@@ -1,0 +1,143 @@
+//! A replica whose spilled body cannot be read gets the body again from another holder.
+//!
+//! The fault may pass, and the other holders may have it too. So the replica stays as it is until a body has arrived.
+//! A request that is lost or cannot be answered is repeated when a later read fails.
+
+use std::collections::BTreeMap;
+
+use super::pending::Then;
+use super::{Replicator, copy};
+use crate::bus::Extension;
+use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::spill::Purpose;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::memory::MemoryLevel;
+use crate::engine::store::outcomes::successor_of;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::spill::reads::BodyReads;
+use crate::types::{Derivation, JobId, JobImage, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
+
+/// A body is requested once in this time at most.
+const PERIOD: Millis = Millis(1000);
+/// The requests of one period end with the one that reaches this many bytes, since each holder reads them into memory.
+const BYTES_PER_PERIOD: u64 = 8 << 20;
+/// How long an answer is awaited.
+const ANSWER_TIMEOUT: Millis = Millis(60_000);
+const MOST_REQUESTS: usize = 10_000;
+
+/// The bodies that this node has requested.
+#[derive(Debug, Default)]
+pub(super) struct BodyRequests {
+    open: BTreeMap<JobId, Request>,
+    period_ends: UnixMillis,
+    period_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Request {
+    made: UnixMillis,
+    /// The holders that had no link then. A message with the unreadable body has just closed it, for example.
+    unsent: NodeSet,
+}
+
+impl BodyRequests {
+    /// Whether a request may be made now. If so, it counts against the period.
+    fn admit(&mut self, id: JobId, at: SpilledBody, now: UnixMillis) -> bool {
+        if self.period_ends <= now {
+            (self.period_ends, self.period_bytes) = (now + PERIOD, 0);
+            self.open.retain(|_, request| now < request.made + ANSWER_TIMEOUT);
+        }
+        let is_due =
+            self.open.get(&id).map_or(self.open.len() < MOST_REQUESTS, |last| last.made + PERIOD <= now);
+        let is_admitted = is_due && self.period_bytes < BYTES_PER_PERIOD;
+        self.period_bytes += if is_admitted { at.size() } else { 0 };
+        is_admitted
+    }
+
+    /// Sends a node the requests that have waited for its link.
+    pub(super) fn send_unsent(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
+        for (id, request) in self.open.iter_mut().filter(|(_, request)| request.unsent.contains(node)) {
+            request.unsent.remove(node);
+            store.send_extension(NodeSet::only(node), *id, &Extension::NeedBody, out);
+        }
+    }
+}
+
+impl Replicator {
+    /// Asks the other holders for a job's body, if it is still at this place.
+    pub(crate) fn request_body(&mut self, store: &mut Store, id: JobId, at: SpilledBody, out: &mut Effects) {
+        let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body.spilled() == Some(at));
+        let Some(index) = index else { return };
+        // The other holders may not have a dead letter or a moved job yet, but its source, which has the same body.
+        let source = match store.jobs[index].phase {
+            Phase::Replicating if let Then::End(source, _) = self.pending.of(index).then => Some(source),
+            _ => store.spiller.sources.remove(&id),
+        };
+        for id in source.into_iter().chain(has_replicas(store, index).then_some(id)) {
+            let holders = store.jobs.find(&id).map_or(NodeSet::EMPTY, |index| store.jobs[index].holders());
+            let (others, now) = (holders.without(NodeSet::only(NodeIndex::MYSELF)), store.rt.now);
+            if !others.is_empty() && self.body_requests.admit(id, at, now) {
+                let unsent = others.without(store.nodes.linked());
+                self.body_requests.open.insert(id, Request { made: now, unsent });
+                store.send_extension(others, id, &Extension::NeedBody, out);
+            }
+        }
+    }
+
+    /// A replica has arrived. Takes its body if that was requested.
+    #[inline]
+    pub(super) fn take_requested_body(&mut self, store: &mut Store, image: &JobImage<'_>) {
+        if !self.body_requests.open.is_empty() && self.body_requests.open.remove(&image.id).is_some() {
+            replace_body(store, image);
+        }
+    }
+}
+
+/// Gives the body of a replica to its job, and to a job that replaces that one.
+#[cold]
+fn replace_body(store: &mut Store, image: &JobImage<'_>) {
+    let successors = [Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(&image.id, why));
+    for id in successors.into_iter().chain([image.id]) {
+        if let Some(index) = store.jobs.find(&id)
+            && store.jobs[index].body.len() == image.body.len()
+            && store.memory_level() < MemoryLevel::Critical
+        {
+            store.replace_spilled_body(index, image.body.clone().into());
+        }
+    }
+}
+
+/// The successor of an ended job is about to be sent to holders that may have only that job.
+pub(super) fn note_source(store: &mut Store, successor: JobIndex, source: JobId) {
+    let (job, sources) = (&store.jobs[successor], &mut store.spiller.sources);
+    if job.body.spilled().is_some() {
+        if sources.len() >= MOST_REQUESTS {
+            sources.pop_first();
+        }
+        sources.insert(job.id, source);
+    }
+}
+
+/// Whether the job is one of which several nodes may keep the body.
+fn has_replicas(store: &Store, index: JobIndex) -> bool {
+    let job = &store.jobs[index];
+    !matches!(job.phase, Phase::Ended | Phase::Replicating) && !job.is_at_most_once()
+}
+
+/// Another holder cannot read the body of a job.
+pub(crate) fn body_requested(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
+    send_body(store, id, sender, &BodyReads::default(), out);
+}
+
+/// Answers a request with a replica. A spilled body is read first, because a message that cannot get its body closes the link.
+pub(crate) fn send_body(store: &mut Store, id: JobId, node: NodeIndex, reads: &BodyReads, out: &mut Effects) {
+    let Some(index) = store.jobs.find(&id).filter(|index| has_replicas(store, *index)) else { return };
+    let to = store.nodes.id(node);
+    reads.whole(&store.jobs[index]);
+    if !reads.fetch_missing(|| Purpose::Body { id, to }, out) && !reads.has_failed() {
+        copy::learn_holders(store, index, &[to], out);
+        let image = store.image_of(index, copy::delay_for_copies(store, index), out);
+        store.nodes.send(node, Outgoing::ReplJob { image, no_reply: true, late_holder: false }, out);
+    }
+}
