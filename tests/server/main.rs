@@ -60,6 +60,7 @@ mod policies;
 mod pressure;
 mod progress;
 mod protocol;
+mod readme;
 mod releases;
 mod rolling;
 mod secret;

@@ -1,0 +1,74 @@
+//! The README's cluster, started with the README's own commands. Only hosts and ports differ.
+
+use std::path::Path;
+use std::process::Command;
+
+use disque::resp::Value;
+
+use crate::support::{Scratch, Server, free_port};
+use crate::tools::{Outcome, finish, info_number, launch_at, text, wait_until, words};
+
+/// The lines of the README's cluster section that begin so.
+fn commands(prefix: &str) -> Vec<&'static str> {
+    let section =
+        include_str!("../../README.md").split("\n## ").find(|part| part.starts_with("Run a cluster"));
+    let lines: Vec<_> = section.expect("it exists").lines().filter(|line| line.starts_with(prefix)).collect();
+    assert!(!lines.is_empty(), "the README has no command {prefix}");
+    lines
+}
+
+/// A command for these ports of this machine instead of three machines.
+fn local(command: &str, ports: [u16; 3]) -> String {
+    (1..).zip(ports).fold(command.to_owned(), |command, (number, port)| {
+        command
+            .replace(&format!("queue-{number}:7711"), &format!("127.0.0.1:{port}"))
+            .replace(&format!("-h queue-{number}"), &format!("-h 127.0.0.1 -p {port}"))
+    })
+}
+
+fn shell(dir: &Path, lines: &[&str]) -> Outcome {
+    let mut command = Command::new("bash");
+    let script = format!("disque() {{ \"$0\" \"$@\"; }}\n{}", lines.join("\n"));
+    command.args(["-ec", &script, env!("CARGO_BIN_EXE_disque")]).current_dir(dir);
+    finish(command, b"")
+}
+
+#[test]
+fn three_nodes_started_as_the_readme_says_add_deliver_and_acknowledge_jobs() {
+    let (home, ports) = (Scratch::new(), std::array::from_fn(|_| free_port()));
+    assert_eq!(shell(home.path(), &commands("openssl ")).code, Some(0));
+    let nodes: [(Server, Scratch); 3] = ports.map(|port| {
+        let dir = Scratch::new();
+        for name in ["password", "secret"] {
+            std::fs::copy(home.path().join(name), dir.path().join(name)).expect("it was generated");
+        }
+        let line = format!("{} --port {port} --bind 127.0.0.1", local(commands("disque-server ")[0], ports));
+        (launch_at(port, dir.path(), &words(&line)[1..], b"").expect("it starts"), dir)
+    });
+    let run = |line: &str| shell(home.path(), &[commands("export ")[0], &local(line, ports)]);
+    let password = std::fs::read_to_string(home.path().join("password")).expect("it was generated");
+    let mut operators = nodes.each_ref().map(|(server, _)| server.connect());
+    for operator in &mut operators {
+        assert_eq!(operator.run(&format!("AUTH {}", password.trim())), Value::ok());
+        wait_until("the nodes have met", || info_number(operator, "cluster_reachable_nodes") == 2);
+    }
+    wait_until("the cluster is healthy", || run(commands("disque --cluster check")[0]).code == Some(0));
+    for worker in 0..3 {
+        let added = run(commands("disque -h ")[0]);
+        assert_eq!(added.code, Some(0), "{added:?}");
+        let id = added.stdout.trim();
+        for operator in &mut operators {
+            assert!(
+                matches!(operator.run(&format!("SHOW {id}")), Value::Array(_)),
+                "each node has a replica"
+            );
+        }
+        let Value::Array(jobs) = operators[worker].run("GETJOB FROM emails") else { panic!("no job") };
+        let Value::Array(job) = &jobs[0] else { panic!("no job: {jobs:?}") };
+        assert_eq!(Vec::from_iter(job.iter().map(text)), ["emails", id, "welcome bob"]);
+        assert_eq!(operators[worker].run(&format!("ACKJOB {id}")), Value::Int(1));
+    }
+    for operator in &mut operators {
+        wait_until("the jobs are deleted", || info_number(operator, "registered_jobs") == 0);
+    }
+}
