@@ -15,6 +15,7 @@ mod spilling;
 
 mod engine_driver;
 mod pattern;
+mod released;
 mod server_driver;
 mod step;
 
@@ -124,9 +125,15 @@ fn scan(driver: &mut dyn Driver, client: &str, words: &[Vec<u8>], elements: usiz
     if seen.len() == elements { Ok(()) } else { Err(format!("{} elements, not {elements}", seen.len())) }
 }
 
+/// The cases of this tree, and those of a release that differ from them.
 fn cases() -> Vec<Case> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/cases");
-    let mut paths: Vec<PathBuf> = std::fs::read_dir(&dir)
+    let mut cases = cases_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/cases"));
+    cases.extend(released::changed_cases(&cases));
+    cases
+}
+
+fn cases_in(dir: &Path) -> Vec<Case> {
+    let mut paths: Vec<PathBuf> = std::fs::read_dir(dir)
         .expect("the cases are part of the source")
         .map(|entry| entry.expect("the directory can be read").path())
         .collect();

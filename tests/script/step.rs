@@ -31,6 +31,8 @@ use crate::pattern::Pattern;
 pub struct Case {
     /// File and claim.
     pub name: String,
+    /// Its lines, without comments.
+    pub text: String,
     pub needs_server: bool,
     pub steps: Vec<Step>,
 }
@@ -75,11 +77,17 @@ pub fn parse_file(path: &Path) -> Vec<Case> {
     for (index, line) in text.lines().enumerate() {
         let line = line.trim();
         if let Some(claim) = line.strip_prefix("## ") {
-            cases.push(Case { name: format!("{file} [{claim}]"), needs_server: false, steps: Vec::new() });
+            cases.push(Case {
+                name: format!("{file} [{claim}]"),
+                text: String::new(),
+                needs_server: false,
+                steps: Vec::new(),
+            });
         } else if line.is_empty() || line.starts_with('#') {
             continue;
         } else {
             let case = cases.last_mut().unwrap_or_else(|| panic!("{file}: a case begins with '## claim'"));
+            case.text.extend([line, "\n"]);
             if line == "needs server" {
                 case.needs_server = true;
                 continue;
