@@ -5,6 +5,7 @@ import { StringDecoder } from 'node:string_decoder';
 import { Cluster } from './cluster.js';
 import { listDeadLetters } from './dead-letters.js';
 import { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } from './errors.js';
+import { given } from './options.js';
 import { end, fields, isUnknownForm, schedule } from './replies.js';
 import { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } from './words.js';
 
@@ -64,20 +65,21 @@ export class Job {
   }
 
   nack(options) {
-    return this.#release('nack', () => this.#disque.nack(this.id, { ...this.#options(), ...options }));
+    return this.#release('nack', () => this.#disque.nack(this.id, this.#options(options)));
   }
 
   working(options) {
-    return this.#disque.working(this.id, { ...this.#options(), ...options });
+    return this.#disque.working(this.id, this.#options(options));
   }
 
   progress(text) {
+    if (text === null || text === undefined) return;
     const cut = new StringDecoder().write(Buffer.from(String(text)).subarray(0, MAX_PROGRESS_BYTES));
     this.#state.onProgress?.(cut);
   }
 
-  #options() {
-    return { token: this.token, [ROUTE]: { prefer: this.#state.node } };
+  #options(options) {
+    return { ...options, token: options?.token ?? this.token, [ROUTE]: { prefer: this.#state.node } };
   }
 
   /** Tells the worker, if there is one, that the handler settles the job itself. */
@@ -98,8 +100,8 @@ export class Disque {
   /** Options that the servers turned out not to know. */
   #lacking = new Set();
 
-  constructor(nodes = 'localhost:7711', options = {}) {
-    this.#cluster = new Cluster(nodes, options);
+  constructor(nodes, options) {
+    this.#cluster = new Cluster(nodes ?? 'localhost:7711', given(options));
   }
 
   get [CLUSTER]() {
@@ -115,7 +117,8 @@ export class Disque {
     return this.#send(words, { lane: 'pipeline', repeatable: true });
   }
 
-  async add(queue, body, options = {}) {
+  async add(queue, body, options) {
+    options = given(options);
     const { timeout = 5000, key } = options;
     // The second one with a key finds the first.
     const sending = { lane: 'pipeline', patience: timeout, repeatable: key !== undefined };
@@ -135,7 +138,8 @@ export class Disque {
     return String(await this.#send(words, sending));
   }
 
-  async addMany(queue, bodies, options = {}) {
+  async addMany(queue, bodies, options) {
+    options = given(options);
     if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
     const encoded = [...bodies].map(encodeBody);
     if (encoded.length === 0) return [];
@@ -144,7 +148,8 @@ export class Disque {
     return (await this.#send(words, { lane: 'pipeline', patience: timeout })).map(String);
   }
 
-  async prepared(queue, body, transaction, { prepared = 30_000, ...options } = {}) {
+  async prepared(queue, body, transaction, all) {
+    const { prepared = 30_000, ...options } = given(all);
     if (typeof transaction !== 'function') throw new TypeError('the third argument must be the function that runs the transaction');
     // The job of another transaction must not be cancelled, and ENQUEUE ends any delay.
     const conflict = ['key', 'delay', 'at'].find((name) => options[name] !== undefined);
@@ -166,7 +171,8 @@ export class Disque {
     return result;
   }
 
-  async fetch(queues, { count = 1, timeout = 5000, lease, signal } = {}) {
+  async fetch(queues, options) {
+    const { count = 1, timeout = 5000, lease, signal } = given(options);
     const names = [queues].flat();
     if (names.length === 0) throw new TypeError('name at least one queue');
     const until = performance.now() + timeout;
@@ -192,7 +198,8 @@ export class Disque {
     }
   }
 
-  async *jobs(queues, { signal } = {}) {
+  async *jobs(queues, options) {
+    const { signal } = given(options);
     while (!signal?.aborted) {
       let jobs;
       try {
@@ -213,12 +220,14 @@ export class Disque {
     return this.#onJobs('ACKJOB', ids.flat());
   }
 
-  async complete(id, result, { token, [ROUTE]: route } = {}) {
-    const words = ['ACKJOB', id, ...fence(token), ...(result === undefined ? [] : ['RESULT', textOrBytes(result) ?? result])];
+  async complete(id, result, options) {
+    const { token, [ROUTE]: route } = given(options);
+    const words = ['ACKJOB', id, ...fence(token), ...(result === undefined || result === null ? [] : ['RESULT', textOrBytes(result) ?? result])];
     return Number(await this.#send(words, { repeatable: true, ...route }));
   }
 
-  async wait(ids, { timeout = 30_000, signal } = {}) {
+  async wait(ids, options) {
+    const { timeout = 30_000, signal } = given(options);
     const names = [ids].flat().map(String);
     const until = performance.now() + timeout;
     const ends = new Map();
@@ -231,7 +240,8 @@ export class Disque {
     return names.map((id) => ends.get(id));
   }
 
-  async call(queue, body, { timeout = 30_000, signal, ...options } = {}) {
+  async call(queue, body, all) {
+    const { timeout = 30_000, signal, ...options } = given(all);
     signal?.throwIfAborted();
     // Nobody waits for the result longer than this.
     const { keep = timeout + 60_000 } = options;
@@ -247,7 +257,8 @@ export class Disque {
     return this.#onJobs('CANCEL', ids.flat());
   }
 
-  async nack(ids, { delay, reason, dead = false, token, [ROUTE]: route } = {}) {
+  async nack(ids, all) {
+    const { delay, reason, dead = false, token, [ROUTE]: route } = given(all);
     const names = [ids].flat();
     const options = fence(token);
     if (delay !== undefined) options.push('DELAY', duration(delay));
@@ -267,7 +278,8 @@ export class Disque {
     return count;
   }
 
-  async working(id, { lease, progress, token, [ROUTE]: route } = {}) {
+  async working(id, options) {
+    const { lease, progress, token, [ROUTE]: route } = given(options);
     const words = ['WORKING', id, ...fence(token)];
     if (lease !== undefined) words.push('FOR', duration(lease));
     if (progress !== undefined) words.push('PROGRESS', String(progress));
@@ -296,12 +308,13 @@ export class Disque {
     return fields(await this.#send(['QSTAT', name], { repeatable: true }));
   }
 
-  async setSchedule(name, { cron, every, tz, missed, queue, body, ...options }) {
+  async setSchedule(name, all) {
+    const { cron, every, tz, missed, queue, ...options } = given(all);
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
     if (queue === undefined) throw new TypeError('a schedule needs a queue');
     const words = ['CRON', 'SET', name, ...(cron === undefined ? ['EVERY', duration(every)] : [cron])];
     if (tz !== undefined) words.push('TZ', tz);
-    words.push('QUEUE', queue, 'BODY', encodeBody(body));
+    words.push('QUEUE', queue, 'BODY', encodeBody(all.body));
     if (missed !== undefined) words.push('MISSED', missed);
     await this.#administer(...words, ...jobOptions(options), ...attributeOptions(options));
   }
@@ -332,7 +345,7 @@ export class Disque {
   }
 
   async setPolicy(queue, policy) {
-    const words = policyOptions(policy);
+    const words = policyOptions(given(policy));
     if (words.length > 0) await this.#administer('QCONF', 'SET', queue, ...words);
   }
 
@@ -345,7 +358,8 @@ export class Disque {
     return this.#administer('QCONF', 'DEL', queue, ...names.map(policyField));
   }
 
-  async bind(topic, queue, { where } = {}) {
+  async bind(topic, queue, options) {
+    const { where } = given(options);
     await this.#administer('QBIND', topic, queue, ...(where ? ['WHERE', where] : []));
   }
 
@@ -354,17 +368,19 @@ export class Disque {
   }
 
   async bindings(topic) {
-    const rows = await this.#administer('QBINDINGS', ...(topic === undefined ? [] : [topic]));
+    const rows = await this.#administer('QBINDINGS', ...(topic === undefined || topic === null ? [] : [topic]));
     return rows.map((row) => row.map(String)).map(([topic, queue, where]) => ({ topic, queue, where: where || null }));
   }
 
-  async deadLetters(queue, { count = 100 } = {}) {
+  async deadLetters(queue, options) {
+    const { count = 100 } = given(options);
     if (!Number.isInteger(count) || count < 1) throw new TypeError(`count must be a positive integer, not ${count}`);
     const { deadQueue } = await this.policy(queue);
     return listDeadLetters(this.#cluster, queue, deadQueue === 'default' ? `${queue}.dead` : deadQueue, count);
   }
 
-  redrive(queue, { find } = {}) {
+  redrive(queue, options) {
+    const { find } = given(options);
     const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
     return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
   }

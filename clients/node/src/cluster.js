@@ -3,6 +3,7 @@
 import { ConnectionFailed } from './connection.js';
 import { Refused, ReplyLost, Unreachable } from './errors.js';
 import { addresses } from './nodes.js';
+import { given } from './options.js';
 import { Pool } from './pool.js';
 import { Semaphore, abortable, sleep } from './timing.js';
 import { validateTls } from './tls.js';
@@ -73,7 +74,7 @@ export class Cluster {
    */
   constructor(nodes, options) {
     const { connectTimeout = 3000, replyTimeout = 5000, rounds = 6, refresh = 10_000, poolSize = 8, maxBlocking = 64 } = options;
-    const tls = typeof options.tls === 'object' && options.tls ? options.tls : {};
+    const tls = typeof options.tls === 'object' && options.tls ? given(options.tls) : {};
     if (options.tls) validateTls(tls);
     this.#seeds = addresses(nodes).map((seed) => ({ ...seed, tls: seed.tls || Boolean(options.tls) }));
     this.#settings = { connectTimeout, replyTimeout, poolSize, tls, seedHosts: this.#seeds.map(({ host }) => host) };

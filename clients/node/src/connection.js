@@ -40,6 +40,7 @@ const describe = (error) => error?.message || error?.code || String(error);
 
 /** @param {Word} word */
 function encode(word) {
+  if (word === null || word === undefined) throw new TypeError(`an argument is ${word}, where text, bytes or a number is required`);
   if (!ArrayBuffer.isView(word)) return String(word);
   return Buffer.isBuffer(word) ? word : Buffer.from(word.buffer, word.byteOffset, word.byteLength);
 }

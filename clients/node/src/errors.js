@@ -27,9 +27,9 @@ export class Unsupported extends DisqueError {}
 
 /** Thrown by a handler: the job is to be delivered again, after `delay` milliseconds if given. Nothing is reported. */
 export class TryAgain extends Error {
-  constructor(reason = '', { delay } = {}) {
-    super(reason);
-    this.delay = delay;
+  constructor(reason, options) {
+    super(reason ?? '');
+    this.delay = options?.delay ?? undefined;
   }
 }
 

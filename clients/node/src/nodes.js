@@ -4,6 +4,7 @@ const DEFAULT_PORT = 7711;
 
 /** From `host:port`, `disque://user:password@host:port`, several of them in an array or with commas between. */
 export function addresses(nodes) {
+  if ([nodes].flat().some((text) => text === null || text === undefined)) throw new TypeError('an address is null or undefined');
   const urls = [nodes].flat().flatMap((text) => String(text).split(/[,;]\s*(?=(?:disques?|rediss?):\/\/)/));
   // Errors quote nothing: any part of a malformed URL may be the password.
   return urls.flatMap((text) => {

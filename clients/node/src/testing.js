@@ -7,6 +7,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
+import { given } from './options.js';
 import { atMost } from './timing.js';
 
 const HOST = '127.0.0.1';
@@ -61,7 +62,8 @@ async function startupFailure(child, timeout) {
 }
 
 /** @type {typeof import('./testing.d.ts').startServer} */
-export async function startServer({ program = process.env.DISQUE_SERVER || 'disque-server', args = [], timeout = 30_000 } = {}) {
+export async function startServer(options) {
+  const { program = process.env.DISQUE_SERVER || 'disque-server', args = [], timeout = 30_000 } = given(options);
   for (let attempt = 1; ; attempt++) {
     const port = await freePort();
     const dir = mkdtempSync(join(tmpdir(), 'disque-'));

@@ -66,8 +66,8 @@ export function tlsOptions(host, options, seedHosts) {
   const check = options.checkServerIdentity ?? checkServerIdentity;
   const fallbacks = isIP(host) && !options.servername ? seedHosts.filter((seed) => !isIP(seed)) : [];
   return {
-    servername: isIP(host) ? undefined : host,
     ...load(options),
+    servername: options.servername ?? (isIP(host) ? undefined : host),
     checkServerIdentity(name, certificate) {
       const error = check(name, certificate);
       return error && fallbacks.some((seed) => !check(seed, certificate)) ? undefined : error;

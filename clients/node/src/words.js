@@ -2,6 +2,8 @@
 
 import { types } from 'node:util';
 
+import { given } from './options.js';
+
 /** @typedef {import('./connection.js').Word} Word */
 
 /**
@@ -10,7 +12,7 @@ import { types } from 'node:util';
  * @param {number} ms
  */
 export function duration(ms) {
-  if (!(ms >= 0)) throw new TypeError(`${ms} is no duration in milliseconds`);
+  if (ms === null || !(ms >= 0)) throw new TypeError(`${ms} is no duration in milliseconds`);
   return ms % 1000 === 0 ? String(ms / 1000) : `${Math.max(1, Math.round(ms))}ms`;
 }
 
@@ -60,8 +62,8 @@ export function jobOptions(options) {
 }
 
 /** @param {{ attributes?: Record<string, string> }} options */
-export function attributeOptions({ attributes = {} }) {
-  return Object.entries(attributes).flatMap(([name, value]) => ['ATTR', name, value]);
+export function attributeOptions({ attributes }) {
+  return Object.entries(given(attributes)).flatMap(([name, value]) => (value === undefined ? [] : ['ATTR', name, value]));
 }
 
 /** The QCONF fields for which a number means milliseconds. */

@@ -8,6 +8,7 @@ import { Delivery } from './delivery.js';
 import { DisqueError, Unreachable } from './errors.js';
 import { refuseGenerator } from './handlers.js';
 import { isAtLeastOnce } from './lease.js';
+import { given } from './options.js';
 import { abortable, atMost, sleep } from './timing.js';
 
 /** How long an idle worker waits at most until it notices that it is to stop. */
@@ -39,8 +40,9 @@ export class Worker extends EventEmitter {
   #context;
   #failure;
 
-  constructor(nodes = 'localhost:7711', { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, ...options } = {}) {
+  constructor(nodes, all) {
     super();
+    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, ...options } = given(all);
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
     this.disque = new Disque(nodes, options);
@@ -51,8 +53,10 @@ export class Worker extends EventEmitter {
     setMaxListeners(Infinity, closing);
   }
 
-  handle(queues, handler, { timeLimit = this.#timeLimit } = {}) {
+  handle(queues, handler, options) {
+    const { timeLimit = this.#timeLimit } = given(options);
     for (const queue of [queues].flat()) {
+      if (queue === null || queue === undefined) throw new TypeError(`${queue} is no name of a queue`);
       if (this.#handlers.has(queue)) throw new TypeError(`two handlers for the queue '${queue}'`);
       this.#handlers.set(queue, { handler: refuseGenerator(handler), timeLimit: checkTimeLimit(timeLimit) });
     }
@@ -69,7 +73,8 @@ export class Worker extends EventEmitter {
     this.#onFreeSlot();
   }
 
-  async run({ signal } = {}) {
+  async run(options) {
+    const { signal } = given(options);
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
@@ -170,7 +175,7 @@ export class Worker extends EventEmitter {
     let limit;
     let call = () => this.#call(handler, job);
     try {
-      limit = typeof timeLimit === 'function' ? checkTimeLimit(timeLimit(job)) : timeLimit;
+      limit = typeof timeLimit === 'function' ? checkTimeLimit(timeLimit(job) ?? undefined) : timeLimit;
     } catch (error) {
       call = () => Promise.reject(error);
     }
