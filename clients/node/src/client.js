@@ -5,6 +5,7 @@ import { StringDecoder } from 'node:string_decoder';
 import { Cluster } from './cluster.js';
 import { listDeadLetters } from './dead-letters.js';
 import { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } from './errors.js';
+import { acknowledge, isGrouped, isOutdated } from './fencing.js';
 import { given } from './options.js';
 import { end, fields, isUnknownForm, schedule } from './replies.js';
 import { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } from './words.js';
@@ -29,7 +30,7 @@ export class Job {
     const told = new Map();
     for (let n = 0; n < rest.length; n += 2) told.set(String(rest[n]), rest[n + 1]);
     this.#disque = disque;
-    this.#state = { node, controller: undefined, released: undefined, onRelease: undefined, onProgress: undefined };
+    this.#state = { node, isGrouped: false, controller: undefined, released: undefined, onRelease: undefined, onProgress: undefined };
     this.id = String(id);
     this.queue = String(queue);
     this.body = body;
@@ -38,6 +39,7 @@ export class Job {
     this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
     const attributes = (told.get('attributes') ?? []).map(String);
     this.attributes = Object.fromEntries(attributes.flatMap((name, n) => (n % 2 ? [] : [[name, attributes[n + 1]]])));
+    this.#state.isGrouped = isGrouped(this);
   }
 
   get [STATE]() {
@@ -46,6 +48,11 @@ export class Job {
 
   get signal() {
     return (this.#state.controller ??= new AbortController()).signal;
+  }
+
+  /** An application's own value hides the worker's signal. */
+  set signal(value) {
+    Object.defineProperty(this, 'signal', { value, writable: true, enumerable: true, configurable: true });
   }
 
   get attempt() {
@@ -61,11 +68,18 @@ export class Job {
   }
 
   ack() {
-    return this.#release('ack', () => this.#disque.complete(this.id, undefined, this.#options()));
+    const send = (token) => this.#disque.complete(this.id, undefined, this.#options({ token }));
+    return this.#release('ack', () => acknowledge(send, this.token, this.#state.isGrouped));
   }
 
-  nack(options) {
-    return this.#release('nack', () => this.#disque.nack(this.id, this.#options(options)));
+  async nack(options) {
+    try {
+      return await this.#release('nack', () => this.#disque.nack(this.id, this.#options(options)));
+    } catch (error) {
+      if (this.#state.isGrouped || options?.token || !isOutdated(error)) throw error;
+      // Sending it without the token would take the job from another worker.
+      return 0;
+    }
   }
 
   working(options) {

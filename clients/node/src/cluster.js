@@ -5,6 +5,7 @@ import { Refused, ReplyLost, Unreachable } from './errors.js';
 import { addresses } from './nodes.js';
 import { given } from './options.js';
 import { Pool } from './pool.js';
+import { RawCommands } from './raw-commands.js';
 import { Semaphore, abortable, sleep } from './timing.js';
 import { validateTls } from './tls.js';
 
@@ -81,7 +82,7 @@ export class Cluster {
     this.#rounds = rounds;
     this.#refresh = refresh;
     this.#blocking = new Semaphore(positive('maxBlocking', maxBlocking));
-    this.#raw = new Semaphore(positive('poolSize', poolSize));
+    this.#raw = new RawCommands(positive('poolSize', poolSize));
   }
 
   get replyTimeout() {
@@ -102,13 +103,8 @@ export class Cluster {
    *
    * @param {Word[]} words
    */
-  async raw(words) {
-    await this.#raw.acquire();
-    try {
-      return await this.send(words, { lane: 'raw' });
-    } finally {
-      this.#raw.release();
-    }
+  raw(words) {
+    return this.#raw.run(words[0], () => this.send(words, { lane: 'raw' }));
   }
 
   /**

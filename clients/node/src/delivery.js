@@ -4,6 +4,7 @@ import { inspect } from 'node:util';
 
 import { CLUSTER, ROUTE, STATE } from './client.js';
 import { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, TryAgain, Unreachable, Unsupported } from './errors.js';
+import { acknowledge } from './fencing.js';
 import { Lease } from './lease.js';
 import { sleep, startTimer } from './timing.js';
 import { textOrBytes } from './words.js';
@@ -13,6 +14,7 @@ import { textOrBytes } from './words.js';
  * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown }} Outcome
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
+ * @property {boolean} isGrouped
  * @property {AbortController} [controller]
  * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself.
  * @property {() => void} [onRelease]
@@ -168,9 +170,10 @@ export class Delivery {
 
   /** Keeps trying through an outage, because the job would otherwise run again. @param {string | Buffer | undefined} result */
   async #complete(result) {
+    const send = (/** @type {number} */ token) => this.#context.disque.complete(this.id, result, { ...this.#options(), token });
     for (let attempt = 1; ; attempt++) {
       try {
-        return void (await this.#context.disque.complete(this.id, result, this.#options()));
+        return void (await acknowledge(send, this.token, this.#state.isGrouped));
       } catch (error) {
         const isLoading = error instanceof Refused && error.code === 'LOADING';
         if (!isLoading && !(error instanceof Unreachable) && !(error instanceof ReplyLost)) throw error;

@@ -15,11 +15,11 @@ export interface TlsOptions extends Omit<ConnectionOptions, 'ca' | 'cert' | 'key
   key?: Pem;
 }
 
-/** All durations are milliseconds. */
+/** All durations are milliseconds. In all options, null counts as not given. */
 export interface DisqueOptions {
   /** Encrypts all connections, as `disques://` does. */
   tls?: boolean | TlsOptions;
-  /** How many connections concurrent adds are pipelined over; 8 by default. It also limits concurrent `command` calls. */
+  /** How many connections concurrent adds are pipelined over; 8 by default. It also limits `command` calls that are not blocked. */
   poolSize?: number;
   /** How many waiting `fetch`, `wait` and `call` get a connection each; 64 by default. Further ones poll once a second. */
   maxBlocking?: number;
@@ -199,16 +199,27 @@ export interface Job {
   readonly additionalDeliveries: number;
   /** 1 when it is delivered for the first time. */
   readonly attempt: number;
-  /** Grows with each delivery of the job, or in its group. `ack`, `nack` and `working` show it to the server. */
+  /** Grows with each delivery of the job, or in its group. `ack`, `nack` and `working` send it to the server. */
   readonly token: number;
   readonly attributes: Record<string, string>;
-  /** In a worker, aborts with a `JobAborted` when the handler should end. */
-  readonly signal: AbortSignal;
+  /** See `RunningJob`. Every real job has it; optional `any` lets test doubles omit it and handlers use it unchecked. */
+  signal?: any;
   /** The body as JSON. */
   json(): any;
+  /** Ends the job, even if another worker has got it since. For a grouped job, that rejects with STALE instead. */
   ack(): Promise<number>;
+  /** Resolves to 0 if the job is over or another worker has got it since. For a grouped job, that rejects instead. */
   nack(options?: NackOptions): Promise<number>;
+  /** Rejects with STALE if the job is over or another worker has got it since. */
   working(options?: WorkingOptions): Promise<number>;
+  /** See `RunningJob`. It is optional for the same reason as `signal`. */
+  progress?: any;
+}
+
+/** A job as handlers and hooks get it. */
+export interface RunningJob extends Job {
+  /** Aborts with a `JobAborted` when the handler should end. */
+  signal: AbortSignal;
   /**
    * Reports progress for `show` and the dashboard, without waiting. The job's worker sends the latest text about half a second
    * later, cut to 1,024 bytes. Without a worker, use `working({ progress })`.
@@ -301,6 +312,10 @@ export class Disque {
   close(): void;
 }
 
+// The intersections make TypeScript compare these bivariantly, so that an override of `handle` or `around` may name `Job`.
+export type Handler = ((job: RunningJob) => unknown) & Function;
+export type Hook = ((job: RunningJob, next: () => Promise<unknown>) => unknown) & Function;
+
 export interface HandlerOptions {
   /** After this time the job's signal aborts, the job is given back as failed, and its slot is free. No limit by default. */
   timeLimit?: number | ((job: Job) => number | undefined);
@@ -322,8 +337,10 @@ export interface WorkerOptions extends DisqueOptions, HandlerOptions {
 export class Worker extends EventEmitter {
   constructor(nodes?: string | string[], options?: WorkerOptions);
   /** Queues that were named first are served first. A text or buffer that the handler returns is the result for whoever waits. */
+  handle(queues: string | string[], handler: Handler, options?: HandlerOptions): this;
   handle(queues: string | string[], handler: (job: Job) => unknown, options?: HandlerOptions): this;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
+  around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
   /** Works until `stop`, the signal, SIGTERM or SIGINT. */
   run(options?: { signal?: AbortSignal }): Promise<void>;

@@ -1,0 +1,32 @@
+// What happens when a worker settles a job with an outdated token.
+//
+// A group needs the refusal to keep its order. Any other job is done once one attempt has succeeded: if late
+// acknowledgements were refused, a job that always outlasts its lease would run forever.
+
+import { Refused } from './errors.js';
+
+/**
+ * Outside groups the token is the number of the attempt, or 0 from older servers. In a group it counts microseconds.
+ *
+ * @param {{ token: number, attempt: number }} job As it was fetched.
+ */
+export const isGrouped = ({ token, attempt }) => token > attempt;
+
+/** Whether the job is over, or with another worker. @param {unknown} error */
+export const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANCELLED'].includes(error.code);
+
+/**
+ * Acknowledges with the token, and an ungrouped job without it if that is outdated.
+ *
+ * @param {(token: number) => Promise<number>} send
+ * @param {number} token
+ * @param {boolean} grouped
+ */
+export async function acknowledge(send, token, grouped) {
+  try {
+    return await send(token);
+  } catch (error) {
+    if (grouped || !isOutdated(error)) throw error;
+    return send(0);
+  }
+}

@@ -1,0 +1,40 @@
+// Limits the connections of the commands that an application spells out, without letting blocked ones hold up others.
+
+import { Semaphore, atMost } from './timing.js';
+
+/**
+ * The commands that may block, each with the milliseconds after which it counts as blocked. Adds get longer, because
+ * they normally wait for other nodes and the disk.
+ */
+const BLOCKED_AFTER = new Map(Object.entries({ GETJOB: 20, WAITJOB: 20, QREAD: 250, ADDJOB: 250, ADDJOBS: 250, CRON: 250 }));
+
+export class RawCommands {
+  #shared;
+  /** A command that may block queues only behind others of its name, since a different one may be what ends its wait. */
+  #byName;
+
+  /** @param {number} limit How many commands run at a time, not counting blocked ones. */
+  constructor(limit) {
+    this.#shared = new Semaphore(limit);
+    this.#byName = new Map([...BLOCKED_AFTER.keys()].map((name) => [name, new Semaphore(limit)]));
+  }
+
+  /**
+   * @template T
+   * @param {import('./connection.js').Word} command
+   * @param {() => Promise<T>} send
+   */
+  async run(command, send) {
+    const name = String(command).toUpperCase();
+    const permits = this.#byName.get(name) ?? this.#shared;
+    await permits.acquire();
+    const reply = send();
+    const blockedAfter = BLOCKED_AFTER.get(name);
+    try {
+      await (blockedAfter === undefined ? reply : atMost(reply, blockedAfter));
+    } finally {
+      permits.release();
+    }
+    return reply;
+  }
+}
