@@ -21,7 +21,7 @@ from kombu.transport import virtual
 from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
 
-from . import _celery_messages, _celery_settings, _features, _fork, _urls
+from . import _celery_messages, _celery_queues, _celery_settings, _features, _fork, _urls
 from ._celery_bindings import FORGET_AFTER, FRESH, Bindings, Route
 from ._celery_cluster import log, open_client
 from ._celery_fetcher import WAIT, Fetcher
@@ -80,6 +80,9 @@ class Channel(virtual.Channel):
 
     def __init__(self, connection: Transport, **options: Any) -> None:
         super().__init__(connection, **options)
+        for name in ("retry", "ttl"):
+            if getattr(self, name) is None:
+                setattr(self, name, getattr(type(self), name))
         # Celery acknowledges running tasks on their channel even after it has closed, when `connection` is gone.
         self.disque = connection.disque
         self.leases = connection.leases
@@ -169,15 +172,25 @@ class Channel(virtual.Channel):
             if is_fanout or _matches(route, routing_key or "")
         }
 
-    def _delete(self, queue: str, exchange: str, routing_key: str, *_: Any, **__: Any) -> None:
+    def _delete(self, queue: str, exchange: str, routing_key: str, *_: Any, keep_messages: bool = False, **__: Any) -> None:
         self.connection.bindings.remove(self._binding(exchange, routing_key, queue))
         table = self.state.exchanges.get(exchange, {}).get("table", [])
         table[:] = [row for row in table if (row[0], row[2]) != (routing_key, queue)]
+        if keep_messages:
+            return
         # The messages of a transient queue expire, so it is not worth a scan of all nodes.
         self._discard_waiting(queue) if self.connection.transient.get(queue) else self._purge(queue)
 
-    def queue_delete(self, queue: str, *arguments: Any, **options: Any) -> None:
-        super().queue_delete(queue, *arguments, **options)
+    def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
+        reply = super().queue_declare(queue, passive, **options)
+        # A passive declaration asks for the count. Publishers make the others, and must not wait for a frozen node.
+        return reply._replace(message_count=_celery_queues.length(self.disque, self.prefix + reply.queue)) if passive else reply
+
+    def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any) -> None:
+        if if_empty and not _celery_queues.is_empty(self.disque, self.prefix + queue):
+            return
+        # With `if_empty`, a message that has arrived since the check must survive too.
+        super().queue_delete(queue, if_unused, keep_messages=if_empty, **options)
         if queue not in self.state.queue_index:
             self.connection.transient.pop(queue, None)
 

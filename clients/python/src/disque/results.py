@@ -55,7 +55,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         if app.conf.get("result_failure_expires") is None:
             self._failure_expires = self.expires
         transport_options = app.conf.get("result_backend_transport_options") or {}
-        self.retry_policy = {**self.retry_policy, **transport_options.get("retry_policy", {})}
+        self.retry_policy = {**self.retry_policy, **(transport_options.get("retry_policy") or {})}
         self._polls_chords = bool(transport_options.get("chord_polling"))
         self.disque = open_client(_celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl")))
         _celery_settings.normalize_backend_url(app.conf, url or "")
