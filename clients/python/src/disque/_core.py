@@ -61,6 +61,11 @@ class Core:
         #: Options that the servers turned out not to know.
         self.lacking: set[str] = set()
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """A pickled or deep-copied client has the same settings and nodes, and opens its own connections."""
+        pool = self.pool
+        return Core, (pool.wire, pool.topology, pool.reply_timeout, pool.rounds, pool.refresh, pool.connections)
+
     def command(
         self,
         words: Sequence[Word],
@@ -167,7 +172,8 @@ class Core:
 
     def call(self, queue: str, body: str | bytes, timeout: float, options: AddOptions) -> Call[bytes | None]:
         # Nobody waits for the result longer than this.
-        given: AddOptions = {"keep": timeout + 60, **options}
+        keep = options.get("keep")
+        given: AddOptions = {**options, "keep": timeout + 60 if keep is None else keep}
         id = yield from self.add(queue, body, 5.0, given)
         [end] = yield from self.wait([id], timeout, kept=bool(given["keep"]))
         if end.state == "done" and end.reason not in ("acknowledged", "distributed"):
@@ -278,7 +284,7 @@ def option_words(
     words += ["ASYNC"] if asynchronous else []
     words += ["SYNC"] if sync else []
     for name, text in (attributes or {}).items():
-        words += ["ATTR", name, text]
+        words += ["ATTR", name, text] if text is not None else []
     return words
 
 

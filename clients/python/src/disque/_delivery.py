@@ -69,13 +69,22 @@ class Delivery:
                 data = result.encode() if isinstance(result, str) else bytes(result)
                 if len(data) > LONGEST_RESULT:
                     raise ValueError(f"it has {len(data)} bytes, and the limit is {LONGEST_RESULT}")
-                yield from core.ack([self.job.id], self.lease.token, data)
-                return
+                return (yield from self._complete(core, data))
             except Stale:
                 raise
             except (ValueError, Refused) as error:
                 log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)
-        yield from core.ack([self.job.id], self.lease.token)
+        yield from self._complete(core, None)
+
+    def _complete(self, core: Core, result: bytes | None) -> Call[None]:
+        """A late success counts too, or a job that always outlasts its lease would run forever."""
+        try:
+            yield from core.ack([self.job.id], self.lease.token, result)
+        except Stale:
+            # A group needs the refusal to keep its order. Only there is the token more than the number of the attempt.
+            if self.job.token > self.job.attempt:
+                raise
+            yield from core.ack([self.job.id], 0, result)
 
     def _fail(self, core: Core, error: BaseException) -> Call[None]:
         job = self.job

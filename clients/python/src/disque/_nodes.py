@@ -111,6 +111,10 @@ class Topology:
         self._failed: dict[Address, float] = {}
         self._was_greeted = False
 
+    def __getstate__(self) -> dict[str, Any]:
+        """The times of failures mean nothing on another machine's monotonic clock."""
+        return {**vars(self), "_failed": {}}
+
     def mark_failed(self, address: Address, id: str = "") -> None:
         """`id` finds the announced address of a node that was reached under another name."""
         for each in (address, *(node.address for node in self.nodes if node.id == id)):

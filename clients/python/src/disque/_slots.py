@@ -37,6 +37,8 @@ class Slots:
         self._lock = threading.Lock()
         self._running: dict[str, LockedDelivery] = {}
         self._threads: set[threading.Thread] = set()
+        #: Those of `_threads` that fetch jobs. A handler may rename its thread, so the name does not tell.
+        self._slots: set[threading.Thread] = set()
         #: Threads whose handlers have passed their time limit and not returned yet.
         self._overdue: set[threading.Thread] = set()
         self._closed = threading.Event()
@@ -51,10 +53,10 @@ class Slots:
                 self._abandon(delivery, "time-limit")
         self._threads = {thread for thread in self._threads if thread.is_alive()}
         self._overdue = {thread for thread in self._overdue if thread.is_alive()}
+        self._slots &= self._threads
         if not self._stopping.is_set():
-            slots = sum(thread.name == "disque-slot" for thread in self._threads)
-            for _ in range(min(size, 2 * size - len(self._overdue)) - slots):
-                self._start("disque-slot", self._fetch)
+            for _ in range(min(size, 2 * size - len(self._overdue)) - len(self._slots)):
+                self._slots.add(self._start("disque-slot", self._fetch))
 
     def is_idle(self) -> bool:
         return not any(thread.is_alive() for thread in self._threads)
@@ -76,10 +78,11 @@ class Slots:
         for thread in self._threads:
             thread.join(max(0, until - time.monotonic()))
 
-    def _start(self, name: str, target: Callable[[], None]) -> None:
+    def _start(self, name: str, target: Callable[[], None]) -> threading.Thread:
         thread = threading.Thread(target=target, name=name, daemon=True)
         thread.start()
         self._threads.add(thread)
+        return thread
 
     def _abandon(self, delivery: LockedDelivery, reason: Reason) -> None:
         """A thread cannot be killed, so it is left to its handler."""

@@ -30,7 +30,7 @@ class TryAgain(Exception):
     """Raised by a function: the job is to be delivered again, after `delay` seconds if given. Nothing is reported."""
 
     def __init__(self, reason: str = "", *, delay: float | None = None) -> None:
-        super().__init__(reason)
+        super().__init__("" if reason is None else reason)
         self.delay = delay
 
 

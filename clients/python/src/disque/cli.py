@@ -14,18 +14,12 @@ from .errors import DisqueError
 from .worker import Worker
 
 
-def _positive(text: str) -> int:
-    if not text.isdecimal() or int(text) < 1:
-        raise argparse.ArgumentTypeError("must be a whole number, at least 1")
-    return int(text)
-
-
 def main(arguments: list[str] | None = None) -> int:
     """The command."""
     parser = argparse.ArgumentParser(prog="disque-worker", description="Runs a worker until SIGTERM or Ctrl-C.")
     parser.add_argument("app", metavar="MODULE:NAME", help="where the worker is, as in tasks:worker")
-    parser.add_argument("--processes", type=_positive, default=1, metavar="N", help="how many processes (1)")
-    parser.add_argument("--threads", "--tasks", type=_positive, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
+    parser.add_argument("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
+    parser.add_argument("--threads", "--tasks", type=int, metavar="N", help="jobs at a time in each process, instead of the worker's setting")
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
     options = parser.parse_args(arguments)
     logging.basicConfig(

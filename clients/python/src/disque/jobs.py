@@ -54,11 +54,13 @@ class Job:
         signal: Cancellation = self.__dict__.get("_cancellation") or self.__dict__.setdefault("_cancellation", Cancellation())
         return signal
 
-    def progress(self, text: str) -> None:
+    def progress(self, text: str | None) -> None:
         """Report progress for `show` and the dashboard, without waiting.
 
         The job's worker sends the latest text within about a second, cut to 1,024 bytes. Without a worker, use `Disque.working`.
         """
+        if text is None:
+            return
         data = str(text).encode(errors="backslashreplace")[:_LONGEST_PROGRESS]
         self.__dict__["_progress"] = data.decode(errors="ignore")
 

@@ -70,8 +70,8 @@ class Worker(Functions[Callable[[Job], Any]]):
     def run(self, processes: int = 1) -> None:
         """Works until it is stopped. With several processes each has all the threads; one that dies is replaced."""
         self._queues()
-        if min(self.threads, processes) < 1:
-            raise ValueError("threads and processes must be at least 1")
+        if self.threads < 1:
+            raise ValueError("threads must be at least 1")
         if processes > 1:
             return supervise(self._work, processes, self._poll)
         self._work(StopRequests())
