@@ -1,10 +1,11 @@
 """Runs the tests of `clients/python`, given as names of modules, and reports them as the other suites do."""
 
+import os
 import pathlib
 import sys
 import unittest
 
-TESTS = pathlib.Path(__file__).parent.parent.parent / "clients" / "python" / "tests"
+TESTS = os.environ.get("DISQUE_PYTHON_TESTS") or pathlib.Path(__file__).parent.parent.parent / "clients" / "python" / "tests"
 
 
 class Reporter(unittest.TextTestResult):
@@ -15,6 +16,11 @@ class Reporter(unittest.TextTestResult):
     def addFailure(self, test, error):
         super().addFailure(test, error)
         print(f"not ok disque-client: {test.id()}", flush=True)
+
+    def addSubTest(self, test, subtest, error):
+        super().addSubTest(test, subtest, error)
+        if error:
+            print(f"not ok disque-client: {test.id()}", flush=True)
 
     def addSkip(self, test, reason):
         super().addSkip(test, reason)
