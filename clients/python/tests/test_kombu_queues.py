@@ -3,6 +3,7 @@
 import datetime
 from unittest import mock
 
+import disque
 import kombu
 from celery import Celery
 from servers import PATIENCE, eventually
@@ -72,6 +73,31 @@ class DeleteIfEmpty(KombuTest):
         queue.delete()
         eventually(lambda: client.length("q") == 0, "the task is gone")
         self.assertFalse(self.is_bound(queue))
+
+
+class PartialPurge(KombuTest):
+    def setUp(self):
+        """Each CANCEL IN takes effect, and is then answered as if a node were down."""
+        in_state = disque._features.in_state
+
+        def partial(*arguments):
+            yield from in_state(*arguments)
+            raise disque.Refused("PARTIAL a node is down", "PARTIAL")
+
+        self.enter(mock.patch("disque._features.in_state", partial))
+        server = self.server()
+        self.connection, self.disque = self.connect(server), self.client(server)
+        self.publish(self.connection)
+
+    def test_a_purge_ends_what_it_can_and_reports_the_rest(self):
+        self.assertRaisesRegex(disque.Refused, "PARTIAL", self.declare(self.connection).purge)
+        self.assertEqual(self.disque.length("q"), 0)
+
+    def test_a_transient_queue_is_deleted_with_a_warning(self):
+        queue = self.declare(self.connection, auto_delete=True)
+        with self.assertLogs("disque.celery", "WARNING"):
+            queue.delete()
+        self.assertEqual((self.is_bound(queue), self.disque.length("q")), (False, 0))
 
 
 class NoneOptions(KombuTest):

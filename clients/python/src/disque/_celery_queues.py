@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from . import _features
 from ._celery_cluster import log
 from ._nodes import Address
 from ._protocol import Word
@@ -21,6 +22,22 @@ def length(disque: Disque, queue: str) -> int:
     except Refused:  # Older servers know no GLOBAL.
         return disque.length(queue)
     return int(reply[0])
+
+
+def purge(disque: Disque, queue: str) -> int:
+    """Cancel the messages that no worker has. A partial result is raised once all states have been tried."""
+    count = 0
+    partial = None
+    for state in ("delayed", "retrying", "waiting"):
+        try:
+            count += disque._run(_features.in_state(disque._core, "CANCEL", queue, state))
+        except Refused as error:
+            if error.code != "PARTIAL":
+                raise
+            partial = error
+    if partial:
+        raise partial
+    return count
 
 
 def is_empty(disque: Disque, queue: str) -> bool:

@@ -21,7 +21,7 @@ from kombu.transport import virtual
 from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
 
-from . import _celery_messages, _celery_queues, _celery_settings, _features, _fork, _urls
+from . import _celery_messages, _celery_queues, _celery_settings, _fork, _urls
 from ._celery_bindings import FORGET_AFTER, FRESH, Bindings, Route
 from ._celery_cluster import log, open_client
 from ._celery_fetcher import WAIT, Fetcher
@@ -29,7 +29,7 @@ from ._celery_messages import Message, Revocations
 from ._lease import Lease
 from ._protocol import ConnectionFailed
 from .client import Disque
-from .errors import AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, ReplyLost, Unreachable
+from .errors import AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
 from .jobs import Job
 
 #: Most messages that are fetched at once.
@@ -178,8 +178,14 @@ class Channel(virtual.Channel):
         table[:] = [row for row in table if (row[0], row[2]) != (routing_key, queue)]
         if keep_messages:
             return
-        # The messages of a transient queue expire, so it is not worth a scan of all nodes.
-        self._discard_waiting(queue) if self.connection.transient.get(queue) else self._purge(queue)
+        try:
+            # The messages of a transient queue expire, so it is not worth a scan of all nodes.
+            self._discard_waiting(queue) if self.connection.transient.get(queue) else self._purge(queue)
+        except Refused as error:
+            # Kombu deletes transient queues by itself, which must work while a node is down.
+            if error.code != "PARTIAL" or queue not in self.connection.transient:
+                raise
+            log.warning("messages of the deleted queue %r may remain: %s", queue, error)
 
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
         reply = super().queue_declare(queue, passive, **options)
@@ -287,9 +293,8 @@ class Channel(virtual.Channel):
         """Ends the messages that no worker has, on all nodes."""
         # These names would be patterns to CANCEL.
         if not queue.endswith("*"):
-            calls = (_features.in_state(self.disque._core, "CANCEL", self.prefix + queue, state) for state in ("delayed", "retrying", "waiting"))
             try:
-                return sum(map(self.disque._run, calls))
+                return _celery_queues.purge(self.disque, self.prefix + queue)
             except AccessDenied as error:
                 log.warning("delayed messages of %s are not purged: %s", queue, error)
         return self._discard_waiting(queue)
