@@ -3,7 +3,9 @@
 import { ConnectionFailed } from './connection.js';
 import { Refused, ReplyLost, Unreachable } from './errors.js';
 import { addresses } from './nodes.js';
+import { given } from './options.js';
 import { Pool } from './pool.js';
+import { RawCommands } from './raw-commands.js';
 import { Semaphore, abortable, sleep } from './timing.js';
 import { validateTls } from './tls.js';
 
@@ -73,14 +75,14 @@ export class Cluster {
    */
   constructor(nodes, options) {
     const { connectTimeout = 3000, replyTimeout = 5000, rounds = 6, refresh = 10_000, poolSize = 8, maxBlocking = 64 } = options;
-    const tls = typeof options.tls === 'object' && options.tls ? options.tls : {};
+    const tls = typeof options.tls === 'object' && options.tls ? given(options.tls) : {};
     if (options.tls) validateTls(tls);
     this.#seeds = addresses(nodes).map((seed) => ({ ...seed, tls: seed.tls || Boolean(options.tls) }));
     this.#settings = { connectTimeout, replyTimeout, poolSize, tls, seedHosts: this.#seeds.map(({ host }) => host) };
     this.#rounds = rounds;
     this.#refresh = refresh;
     this.#blocking = new Semaphore(positive('maxBlocking', maxBlocking));
-    this.#raw = new Semaphore(positive('poolSize', poolSize));
+    this.#raw = new RawCommands(positive('poolSize', poolSize));
   }
 
   get replyTimeout() {
@@ -101,13 +103,8 @@ export class Cluster {
    *
    * @param {Word[]} words
    */
-  async raw(words) {
-    await this.#raw.acquire();
-    try {
-      return await this.send(words, { lane: 'raw' });
-    } finally {
-      this.#raw.release();
-    }
+  raw(words) {
+    return this.#raw.run(words[0], () => this.send(words, { lane: 'raw' }));
   }
 
   /**
