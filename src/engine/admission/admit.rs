@@ -6,10 +6,10 @@
 use std::num::NonZeroU16;
 
 use super::origin::Origin;
-use super::targets;
+use super::{room, targets};
 use crate::engine::api::body::JobBody;
 use crate::engine::api::policy::Policy;
-use crate::engine::api::policy::values::{GroupOrder, Rate};
+use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::{AddJob, Replication};
 use crate::engine::replication::placement::DISKS;
@@ -84,16 +84,22 @@ pub(crate) fn admit(
         check_options(&job, &terms)?;
         check_cluster(store, &job, &policy, &terms, kept_here)?;
     }
+    let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.says_more && origin.obeys_limits() {
-        let usage = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() });
-        store.check_tenants(&policy, usage_of(&job, usage.or(batch)), source)?;
+        store.check_tenants(&policy, usage_of(&job, stored), source)?;
     }
-    let has_limit = job.maxlen.is_some() || policy.rejects_when_full();
+    let has_limit = job.maxlen.is_some() || policy.has_length_limit();
     if origin.obeys_limits() && (has_limit || policy.pause.input) {
         check_queue(store, replicator, &job, name, &policy, batch)?;
     }
     if policy.says_more {
         targets::add_targets(store, &mut job, &policy, origin, &mut terms)?;
+    }
+    // A job that enters its own queue again takes the room of its source.
+    let needs_room = origin.waits_for_room()
+        && source.is_none_or(|source| Some(store.jobs[source].queue) != name)
+        && room::check_room(store, replicator, &job, usage_of(&job, stored).bytes)?;
+    if policy.says_more {
         if origin.obeys_limits() {
             store.check_memory_for(&job.extras, usage_of(&job, batch))?;
         }
@@ -112,7 +118,7 @@ pub(crate) fn admit(
         holders: source.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
         queue,
         ctime: source.map(|source| derived_ctime(store, source, origin)),
-        reserves_room: has_limit && job.delay.is_zero(),
+        reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
         ttl: terms.ttl,
@@ -122,7 +128,7 @@ pub(crate) fn admit(
         replicate_min: terms.replicate_min,
         replication: job.replication,
         timeout: job.timeout,
-        kept_here,
+        kept_here: kept_here || (needs_room && !store.nodes.is_leaving()),
     })
 }
 
@@ -286,7 +292,7 @@ fn check_queue(
         Err(Refusal::QueueTooLong)
     } else if policy.pause.input {
         Err(Refusal::Paused)
-    } else if policy.rejects_when_full() && Capacity::of(policy).is_full(used.jobs, used.bytes) {
+    } else if policy.overflow == Overflow::Reject && Capacity::of(policy).is_full(used.jobs, used.bytes) {
         Err(Refusal::QueueFull)
     } else {
         Ok(())

@@ -4,5 +4,6 @@ pub(crate) mod add;
 pub(crate) mod admit;
 pub(crate) mod origin;
 pub(crate) mod owned;
-pub(crate) mod targets;
+pub(crate) mod room;
+mod targets;
 pub(crate) mod unique;

@@ -30,6 +30,15 @@ impl Origin {
         }
     }
 
+    /// Whether the job waits at a full queue whatever its `overflow` says.
+    #[inline]
+    pub(crate) const fn waits_for_room(self) -> bool {
+        match self {
+            Origin::Replay | Origin::Move => true,
+            Origin::Client | Origin::DeadLetter | Origin::StatusCheck | Origin::FanOut => false,
+        }
+    }
+
     /// Whether a binding of `queue` applies to the job.
     pub(crate) fn follows(self, binding: &Binding, queue: &[u8]) -> bool {
         match self {

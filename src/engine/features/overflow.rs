@@ -1,7 +1,8 @@
 //! Queues with more jobs than they have room for: some of the jobs end.
 //!
 //! Workers that wait come first, so a job that somebody takes at once is never in excess. With `overflow reject` nothing
-//! ends: admission refuses new jobs. Jobs that come back from a worker or another node always find room.
+//! ends: admission refuses new jobs. Jobs that come back from a worker or another node always find room. A job
+//! for which no room can be made ends alone.
 
 use super::dead_letter::{self, Death};
 use crate::engine::api::effect::Effects;
@@ -27,9 +28,12 @@ pub(crate) fn make_room(store: &mut Store, replicator: &mut Replicator, name: Qu
 #[cold]
 fn end_excess(store: &mut Store, replicator: &mut Replicator, name: QueueId, out: &mut Effects) {
     store.update_policy_now(name);
-    for _ in 0..MOST_AT_ONCE {
+    let misfits = store.queues.queue_mut(name).map_or(Vec::new(), |queue| queue.take_misfits(&store.jobs));
+    let mut misfits = misfits.into_iter().map(|index| store.jobs[index].id).collect::<Vec<_>>().into_iter();
+    for _ in 0..MOST_AT_ONCE + misfits.len() {
         let queue = store.queues.queue(name);
-        let Some((index, overflow)) = queue.and_then(|queue| queue.excess(&store.jobs)) else { return };
+        let Some((next, overflow)) = queue.and_then(|queue| queue.excess(&store.jobs)) else { return };
+        let index = misfits.find_map(|id| store.jobs.find(&id)).unwrap_or(next);
         if is_spared(store, index) {
             return store.queues.open(name, store.rt.now).tolerate_excess();
         }

@@ -306,6 +306,11 @@ impl Queue {
         self.discipline.as_ref()?.excess(jobs)
     }
 
+    /// The jobs that must end before those, since no room can be made for them.
+    pub(crate) fn take_misfits(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
+        self.discipline.as_mut().map_or(Vec::new(), |discipline| discipline.take_misfits(jobs))
+    }
+
     /// Adds a job, which must be in no queue, at its place in the order. True if there is no room for all jobs now.
     #[inline]
     pub(crate) fn push(&mut self, jobs: &mut JobTable, job: JobIndex, now: UnixMillis) -> bool {

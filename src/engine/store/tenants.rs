@@ -48,7 +48,7 @@ impl Usage {
         Usage { jobs: 1, bytes: (job.body.len() + len(ATTRIBUTES) + len(PROGRESS)) as u64 }
     }
 
-    fn gain(&mut self, more: Usage) {
+    pub(crate) fn gain(&mut self, more: Usage) {
         self.jobs += more.jobs;
         self.bytes += more.bytes;
     }

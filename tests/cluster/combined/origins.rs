@@ -248,6 +248,8 @@ fn the_order_and_overflow_policies_apply_to_every_origin() {
         ("max-length 1 overflow dead dead-queue letters", &["x"], 1),
     ];
     each(pairs(&ORIGINS, &cases), |(origin, (policy, delivered, letters))| {
+        let waits = matches!(origin, Move | Replay) && policy.contains("overflow");
+        let (delivered, letters) = if waits { (&["y", "x"][..], 0) } else { (delivered, letters) };
         let mut arrival = Arrival::new(origin, 1, &[&format!("QCONF SET % {policy}"), "ADDJOB % y 0"], "");
         arrival.happen();
         let jobs = arrival.net.work_for(1, arrival.queue, "ACKJOB %");

@@ -272,10 +272,10 @@ impl Policy {
         }
     }
 
-    /// Whether the queue has a length limit at which it refuses new jobs.
+    /// Whether the queue has `max-length` or `max-bytes`.
     #[inline]
-    pub(crate) fn rejects_when_full(&self) -> bool {
-        (self.max_length > 0 || self.max_bytes.0 > 0) && self.overflow == Overflow::Reject
+    pub(crate) fn has_length_limit(&self) -> bool {
+        self.max_length > 0 || self.max_bytes.0 > 0
     }
 
     /// Whether a job with these extras may get a dead letter when it expires. Then a start must not drop it unseen.

@@ -31,7 +31,7 @@ impl Capacity {
     }
 
     /// Whether so many jobs and bytes are more than may wait.
-    pub(super) fn is_exceeded(self, jobs: u64, bytes: u64) -> bool {
+    pub(crate) fn is_exceeded(self, jobs: u64, bytes: u64) -> bool {
         (self.max_jobs > 0 && jobs > self.max_jobs) || (self.max_bytes > 0 && bytes > self.max_bytes)
     }
 }

@@ -36,6 +36,8 @@ pub(crate) enum Taker {
 const LANE_BYTES: usize = block_bytes(size_of::<Lane>()) + 32;
 /// A limiter with the first node of its tree of accounts.
 const LIMITER_BYTES: usize = block_bytes(size_of::<Limiter>()) + 640;
+/// How many older jobs are looked at to find out whether dropping them would make room for a new one.
+const MOST_EXAMINED: usize = 4096;
 
 struct Lane {
     lanes: Lanes,
@@ -99,6 +101,8 @@ pub(super) struct Discipline {
     bytes: u64,
     /// Jobs and bytes that may wait although the limits are lower, since jobs came back. A new job displaces only its share.
     tolerated: (u64, u64),
+    /// The new jobs that have found no room under `max-bytes`, until room is made.
+    arrivals: BTreeSet<JobIndex>,
     /// Keeps the limits, if there are any.
     pub(super) limiter: Option<Box<Limiter>>,
     pub(super) purging: Option<Box<Purging>>,
@@ -134,6 +138,7 @@ impl Discipline {
         }
         if before.room != rules.room {
             self.tolerated = (0, 0);
+            self.arrivals.clear();
         }
         self.follow_limits();
         if !before.orders_like(rules) {
@@ -222,16 +227,22 @@ impl Discipline {
 
     /// Whether more jobs wait than there is room for, so that some must end.
     pub(super) fn has_excess(&self) -> bool {
+        self.is_excess(self.len as u64, self.bytes)
+    }
+
+    /// The same if so many jobs and bytes waited.
+    fn is_excess(&self, len: u64, bytes: u64) -> bool {
         let room = self.rules.room;
         let over = |now: u64, tolerated: u64| if now > tolerated { now } else { 0 };
         room.overflow != Overflow::Reject
-            && room.is_exceeded(over(self.len as u64, self.tolerated.0), over(self.bytes, self.tolerated.1))
+            && room.is_exceeded(over(len, self.tolerated.0), over(bytes, self.tolerated.1))
             && self.purging.as_ref().is_none_or(|purging| !purging.has_backlog)
     }
 
     /// The jobs that wait now may stay, whatever the limits say.
     pub(super) fn tolerate_excess(&mut self) {
         self.tolerated = (self.len as u64, self.bytes);
+        self.arrivals.clear();
     }
 
     /// Bytes of the bodies, if the queue has a limit on them.
@@ -241,18 +252,62 @@ impl Discipline {
 
     /// The job that ends first, and how.
     pub(super) fn excess(&self, jobs: &JobTable) -> Option<(JobIndex, Overflow)> {
-        let overflow = self.rules.room.overflow;
-        let least_urgent = self.lanes.values().take(1).map(|lane| &lane.lanes);
-        let lanes = least_urgent.chain([&self.groups.by_age]).filter(|_| self.has_excess());
-        let job = match overflow {
-            Overflow::DropNewest => lanes
-                .filter_map(|lanes| lanes.last(jobs))
-                .min_by_key(|job| (priority_of(jobs, *job), Reverse(jobs[*job].order()))),
-            _ => lanes
-                .filter_map(|lanes| lanes.first(jobs))
-                .min_by_key(|job| (priority_of(jobs, *job), jobs[*job].order())),
+        let job = self.has_excess().then(|| self.drop_order(jobs).next())??;
+        Some((job, self.rules.room.overflow))
+    }
+
+    /// All jobs, in the order in which they are dropped.
+    fn drop_order<'a>(&'a self, jobs: &'a JobTable) -> impl Iterator<Item = JobIndex> + 'a {
+        let is_newest_first = self.rules.room.overflow == Overflow::DropNewest;
+        let by_age = move |lanes: &'a Lanes| -> Box<dyn Iterator<Item = JobIndex> + 'a> {
+            if is_newest_first { Box::new(lanes.iter_rev(jobs)) } else { Box::new(lanes.iter(jobs)) }
         };
-        Some((job?, overflow))
+        let precedes = move |a: JobIndex, b: JobIndex| {
+            let age = jobs[a].order().cmp(&jobs[b].order());
+            let age = if is_newest_first { age.reverse() } else { age };
+            priority_of(jobs, a).cmp(&priority_of(jobs, b)).then(age).is_lt()
+        };
+        let mut plain = self.lanes.values().flat_map(move |lane| by_age(&lane.lanes)).peekable();
+        let mut grouped = by_age(&self.groups.by_age).peekable();
+        iter::from_fn(move || {
+            let other = grouped.peek().copied();
+            plain.next_if(|job| other.is_none_or(|other| precedes(*job, other))).or_else(|| grouped.next())
+        })
+    }
+
+    /// The jobs that must end ahead of their turn: those that are larger than `max-bytes`, and new ones that would be
+    /// dropped after they have displaced others for nothing.
+    pub(super) fn take_misfits(&mut self, jobs: &JobTable) -> Vec<JobIndex> {
+        let (arrivals, room) = (std::mem::take(&mut self.arrivals), self.rules.room);
+        if !room.counts_bytes() {
+            return Vec::new();
+        }
+        let size = |job: JobIndex| jobs[job].body.len() as u64;
+        let is_oversized = |job: JobIndex| room.is_exceeded(1, size(job));
+        let mut misfits: Vec<JobIndex> = arrivals.iter().copied().filter(|job| is_oversized(*job)).collect();
+        let mut len = (self.len - misfits.len()) as u64;
+        let mut bytes = self.bytes - misfits.iter().map(|job| size(*job)).sum::<u64>();
+        let others = self.drop_order(jobs).filter(|job| !(is_oversized(*job) && arrivals.contains(job)));
+        let mut dropped = Vec::new();
+        for job in others.take(MOST_EXAMINED + arrivals.len()) {
+            if !self.is_excess(len, bytes) {
+                break;
+            }
+            (len, bytes) = (len - 1, bytes - size(job));
+            dropped.push(job);
+        }
+        // A job gives up its turn only if that saves one which would be dropped before it.
+        let mut candidates = Vec::new();
+        for job in dropped.into_iter().rev() {
+            if !self.is_excess(len + 1, bytes + size(job)) {
+                (len, bytes) = (len + 1, bytes + size(job));
+                misfits.append(&mut candidates);
+            } else if arrivals.contains(&job) || is_oversized(job) {
+                candidates.push(job);
+            }
+        }
+        misfits.sort_unstable_by_key(|job| jobs[*job].order());
+        misfits
     }
 
     /// Adds a job, which must be in no queue, at its place in the order.
@@ -260,6 +315,11 @@ impl Discipline {
         self.len += 1;
         if self.rules.room.counts_bytes() {
             self.bytes += jobs[job].body.len() as u64;
+            if self.has_excess() {
+                self.arrivals.insert(job);
+            } else {
+                self.arrivals.clear();
+            }
         }
         match jobs.member(job) {
             Some(member) => self.groups.push(member, self.rules, jobs),
@@ -320,6 +380,7 @@ impl Discipline {
         self.len -= 1;
         if self.rules.room.counts_bytes() {
             self.bytes -= jobs[job].body.len() as u64;
+            self.arrivals.remove(&job);
         }
         self.tolerated = (self.tolerated.0.min(self.len as u64), self.tolerated.1.min(self.bytes));
         if let Some(member) = jobs.member(job) {

@@ -109,7 +109,13 @@ impl<'a> Model<'a> {
             () if named(&["DELJOB"]) => "deleted",
             () if self.is_distributed(job) => "distributed",
             () if self.dead_letter_cause(job, at).is_some_and(is_dead) => "dead-lettered",
-            () if self.moves(job, at).iter().any(|(call, queue)| arrived(queue, call.sent)) => "moved",
+            () if self
+                .moves(job, at)
+                .iter()
+                .any(|(call, queue)| self.has_entered(job, queue, (call.sent, at))) =>
+            {
+                "moved"
+            }
             () if self.has_entered_topic_again(job, at) => "moved",
             () if self.is_purged(&job.queue, job.family, job.created, at) => "purged",
             () if at != u64::MAX && at + SKEW >= job.expires && !self.needs_dead_letter(job) => "expired",
@@ -160,6 +166,17 @@ impl<'a> Model<'a> {
         self.has_landed(family, queue, (from, to), source)
             || (routes.may_be_topic
                 && routes.must.iter().all(|queue| self.has_landed(family, queue, (from, to), source)))
+    }
+
+    /// The same for a moved or replayed job. It waits for room, so a full queue does not explain its absence.
+    pub(super) fn has_entered(&self, source: &Tracked<'a>, queue: &str, (from, to): (u64, u64)) -> bool {
+        let routes = self.policies.routes(queue, &self.family(source).attributes, from, to);
+        let is_in = |queue: &str| {
+            let is_next =
+                |job: &Tracked<'_>| job.queue == queue && job.index != source.index && job.gone() >= from;
+            self.members(source.family).any(is_next) || self.is_purged(queue, source.family, from, to)
+        };
+        is_in(queue) || (routes.may_be_topic && routes.must.iter().all(|queue| is_in(queue)))
     }
 
     fn has_landed(

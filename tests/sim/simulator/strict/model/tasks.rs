@@ -91,7 +91,7 @@ impl<'a> Model<'a> {
             let from = if is_repeated { 0 } else { start.sent };
             if is_selected
                 && self.retained_ack(job, start.sent, report.sent).is_some()
-                && !self.has_arrived(job.family, into, (from, report.sent), Some(job))
+                && !self.has_entered(job, into, (from, report.sent))
             {
                 let text = format!(
                     "the REPLAY at {} reports `ended`, and {} never reached {into}",

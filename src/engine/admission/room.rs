@@ -1,0 +1,67 @@
+//! Moved and replayed jobs wait for room: they never make a queue drop a job, neither another one nor themselves.
+
+use crate::engine::api::policy::values::Overflow;
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::AddJob;
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::queue::capacity::Capacity;
+use crate::engine::store::tenants::Usage;
+use crate::types::extras::{Pairs, TARGETS};
+
+/// Refuses a job with a body of `bytes` if its queue, or a bound queue that gets it, would overflow on this node.
+///
+/// True if any of these queues drops jobs when it is full. The job must then reserve its room, and be queued here.
+#[cold]
+#[inline(never)]
+pub(super) fn check_room(
+    store: &Store,
+    replicator: &Replicator,
+    job: &AddJob<'_>,
+    bytes: u64,
+) -> Result<bool, Refusal> {
+    let bound = job.extras.get(TARGETS);
+    let own = bound.is_none().then_some(job.queue);
+    let (mut is_limited, mut from_topic) = (false, None);
+    for name in Pairs::new(bound.unwrap_or_default()).map(|(name, _)| name).chain(own) {
+        let id = store.queues.find(name);
+        let capacity = Capacity::of(&store.policy_by_name(id, name));
+        if capacity.overflow == Overflow::Reject {
+            continue;
+        }
+        is_limited = true;
+        let mut used = *from_topic.get_or_insert_with(|| {
+            let topic = bound.and_then(|_| store.queues.find(job.queue));
+            topic.map_or(Usage::default(), |topic| about_to_fan_out(store, replicator, topic))
+        });
+        if let Some(id) = id {
+            used.gain(replicator.reserved_in(id));
+            let queue = store.queues.queue(id);
+            used.gain(
+                queue.map_or(Usage::default(), |queue| Usage {
+                    jobs: queue.len() as u64,
+                    bytes: queue.bytes(),
+                }),
+            );
+        }
+        if capacity.is_exceeded(used.jobs + 1, used.bytes + bytes) {
+            return Err(Refusal::QueueFull);
+        }
+    }
+    Ok(is_limited)
+}
+
+/// The jobs of a topic that have reserved room and wait for their replicas, or fan out at the end of this step.
+fn about_to_fan_out(store: &Store, replicator: &Replicator, topic: QueueId) -> Usage {
+    let mut usage = replicator.reserved_in(topic);
+    for event in &store.rt.events {
+        if let Event::ParkedJobDue(id) = event
+            && let Some(index) = store.jobs.find(id).filter(|index| store.jobs[*index].queue == topic)
+        {
+            usage.add(&store.jobs[index]);
+        }
+    }
+    usage
+}
