@@ -48,6 +48,8 @@ pub(crate) enum Extension<'a> {
     Withdrawn(Vec<JobId>),
     /// The sender has sent all jobs of this queue that NEEDMATCHES asked for. The job's ID is zero.
     Shipped(Cow<'a, [u8]>),
+    /// The sender has left out jobs that ORDER asked for. Precedes its ORDERDONE. The job's ID is zero.
+    OrderIncomplete { request: u64, cause: u64 },
     /// The coordinator of this queue has no more permits at the moment. The job's ID is zero.
     PermitsExhausted(Cow<'a, [u8]>),
     /// The sender has stored the tombstones of policies up to this time, which have this digest. The job's ID is zero.
@@ -92,6 +94,7 @@ impl Keepalive {
 const DIGEST: Tag = Tag(1000);
 /// The field of a message that names a node.
 const NODE: Tag = Tag(1100);
+const CAUSE: Tag = Tag(1101);
 
 /// No span in a message is longer, so that adding one to a time cannot overflow: about 35,000 years.
 const LONGEST_SPAN: u64 = 1 << 50;
@@ -155,6 +158,10 @@ impl<'a> Extension<'a> {
                 made = Extras::NONE.with(ENDED_IN, queue);
                 (25, 0, &made)
             }
+            Extension::OrderIncomplete { request, cause } => {
+                made = Extras::NONE.with(CAUSE, &cause.to_le_bytes());
+                (26, *request, &made)
+            }
             Extension::DeletionsStored { until, digest } => {
                 made = Extras::NONE.with(DIGEST, &digest.to_le_bytes());
                 (40, until.0, &made)
@@ -199,6 +206,7 @@ impl<'a> Extension<'a> {
             24 => Extension::Withdrawn(
                 extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes).collect(),
             ),
+            26 => Extension::OrderIncomplete { request: number, cause: extras.number(CAUSE)? },
             30 => Extension::Progress { earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
             35 => Extension::LacksReplicas,
             36 => Extension::AskForgotten(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?)),
@@ -224,6 +232,7 @@ mod tests {
             Extension::Release { delay: Millis(7) },
             Extension::Released,
             Extension::Shipped(b"q".into()),
+            Extension::OrderIncomplete { request: 7, cause: 2 },
             Extension::Withdrawn(vec![JobId::from_bytes([2; 24]), JobId::from_bytes([3; 24])]),
             Extension::InTransit,
             Extension::Progress { earlier_attempts: 2, text: b"half".to_vec() },

@@ -38,7 +38,12 @@ const ALL: &[Work] = &[
     Work {
         name: "replication",
         next: |engine| engine.replicator.next_replication_work(&engine.store),
-        go_on: |engine, out| engine.replicator.do_replication_work(&mut engine.store, out),
+        go_on: |engine, out| {
+            engine.replicator.do_replication_work(&mut engine.store, out);
+            if engine.store.nodes.is_leaving() && engine.job_count() == 0 {
+                engine.replicator.report_drained(engine.store.rt.now);
+            }
+        },
     },
     Work {
         name: "admission",

@@ -181,11 +181,12 @@ impl Engine {
     }
 
     /// How many jobs this node knows, in any state. A leaving node also counts the outcomes and released jobs that it has yet
-    /// to hand over, so it can be stopped at zero.
+    /// to hand over, and its running replays, so it can be stopped at zero.
     pub fn job_count(&self) -> usize {
         self.store.jobs.len()
             + self.replicator.outcomes_to_hand_over(&self.store)
             + self.replicator.open_releases(&self.store)
+            + self.features.replays.holding_up_drain(&self.store)
     }
 
     /// How many of them are in each state, in the order of [`JobState::ALL`].

@@ -231,6 +231,24 @@ fn remove_makes_all_others_forget_a_node_that_runs() {
 }
 
 #[test]
+fn remove_leaves_no_job_at_a_node_that_runs_a_move() {
+    let servers: [Server; 3] = start();
+    created(&servers);
+    let add = format!("ADDJOBS q 5000 REPLICATE 1 BODIES{}", " x".repeat(1000));
+    assert!(matches!(servers[1].connect().run(&add), Value::Array(_)));
+    assert_eq!(servers[0].connect().run("MOVE q r RATE 20"), Value::ok());
+    let (code, output) = cluster(&["remove", &address(&servers[0])]);
+    assert!(code == Some(0) && output.ends_with("Stop it now.\n"), "{output}");
+    let Value::Array(rows) = servers[0].connect().run("MOVE q STATE") else { panic!("no rows") };
+    assert_eq!(rows[0], Value::Array(vec![Value::bulk("state"), Value::bulk("partial")]));
+    let len = |server: &Server, queue| match server.connect().run(&format!("QLEN {queue}")) {
+        Value::Int(len) => len,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(servers[1..].iter().map(|server| len(server, "q") + len(server, "r")).sum::<i64>(), 1000);
+}
+
+#[test]
 fn a_node_that_died_is_found_by_check_shown_by_info_and_removed_by_its_id() {
     let mut servers: [Server; 3] = start();
     created(&servers);

@@ -10,6 +10,8 @@ use crate::types::counted;
 
 /// A node ID is 40 hexadecimal digits.
 const ID_LEN: usize = 40;
+/// How long an empty node may still get jobs that others sent before they heard that it leaves.
+const IN_TRANSIT: Duration = Duration::from_millis(300);
 
 /// Makes a node leave and waits, without limit unless one is given, until it holds no jobs.
 pub(super) fn drain(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
@@ -60,6 +62,13 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
             empty(cluster, &mut gone, &again)?;
             forget(cluster, &mut nodes, &id)?;
             let others = counted(nodes.len(), "node", "nodes");
+            let left = gone.look().map_or(0, |()| held_jobs(&gone));
+            if left > 0 {
+                let (name, jobs) = (gone.name(), counted(left, "job", "jobs"));
+                return Err(Fault::Refused(format!(
+                    "{name} is forgotten by {others}, but got {jobs} meanwhile. Let workers empty it before you stop it"
+                )));
+            }
             writeln!(io::stdout(), "{} is forgotten by {others}. Stop it now.", gone.name())?;
         }
         None => {
@@ -76,11 +85,7 @@ fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
     node.ask(&["CLUSTER", "LEAVING", "yes"])?;
     let name = node.name();
     let options = node::options(node.address());
-    let mut departure = Departure { fewest: u64::MAX, since: Instant::now() };
-    let result = wait(cluster.patience, || {
-        node.look()?;
-        Ok(departure.look(node))
-    });
+    let result = wait_until_empty(cluster, node);
     let state = format!(
         "{name} goes on leaving: it gives its jobs to the others and keeps no new ones.\nTo wait again: {again}\n\
          To take it back: disque {options} CLUSTER LEAVING no"
@@ -90,6 +95,21 @@ fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
         Fault::Interrupted(text) => Fault::Interrupted(format!("{text}\n{state}")),
         other => other,
     })
+}
+
+fn wait_until_empty(cluster: &Cluster, node: &mut Node) -> Result<(), Fault> {
+    loop {
+        let mut departure = Departure { fewest: u64::MAX, since: Instant::now() };
+        wait(cluster.patience, || {
+            node.look()?;
+            Ok(departure.look(node))
+        })?;
+        std::thread::sleep(IN_TRANSIT);
+        node.look()?;
+        if held_jobs(node) == 0 {
+            return Ok(());
+        }
+    }
 }
 
 /// How many jobs a leaving node still holds, and since when no fewer.
@@ -118,6 +138,11 @@ impl Departure {
     }
 }
 
+/// The jobs that a node is responsible for. Those that producers still add through it only pass it.
+fn held_jobs(node: &Node) -> u64 {
+    node.number("jobs_active") + node.number("jobs_queued")
+}
+
 /// What keeps a leaving node from giving its last jobs away.
 fn obstacle(node: &Node, jobs: u64) -> String {
     let away = node.others().find(|member| !member.connected);
@@ -133,6 +158,10 @@ fn obstacle(node: &Node, jobs: u64) -> String {
         ),
         _ if node.number("jobs_wait_repl") == jobs => {
             "Their producers wait for copies on other nodes".to_string()
+        }
+        _ if held_jobs(node) + node.number("jobs_wait_repl") + node.number("jobs_acked") == 0 => {
+            "It runs a REPLAY (see REPLAY queue STATE), or the others are too short of memory for its results"
+                .to_string()
         }
         _ => "The others do not take them: look for short memory there (disque --cluster info)".to_string(),
     }

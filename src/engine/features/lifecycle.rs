@@ -16,6 +16,7 @@ impl FeatureSet {
                 self.questions.forget_node(node, store.rt.now);
                 self.readings.forget_node(node, store.rt.now);
                 self.bulk.forget_node(node, store.rt.now);
+                self.moves.forget_node(node);
                 self.forwards.forget_node(node, store.rt.now);
                 store.rt.work_by(store.rt.now);
             }
@@ -35,13 +36,14 @@ impl FeatureSet {
                 self.joining.jobs_were_flushed();
                 self.schedules.load_schedules(store);
             }
+            Lifecycle::Leaving(true) => self.moves.stop_for_drain(),
             Lifecycle::NodeBack(_)
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged
-            | Lifecycle::Leaving(_) => {}
+            | Lifecycle::Leaving(false) => {}
         }
     }
 

@@ -135,8 +135,11 @@ impl Replicator {
             PASS_PAUSE
         };
         self.drain.at = Some(now + pause);
-        if store.jobs.len() == 0
-            && self.outcomes_to_hand_over(store) == 0
+    }
+
+    /// This leaving node has nothing left. That is logged once, and not before jobs on their way here have had time to come.
+    pub(crate) fn report_drained(&mut self, now: UnixMillis) {
+        if now >= self.drain.starts_at
             && let Some(begun) = self.drain.begun.take()
         {
             let secs = now.since(begun).0 as f64 / 1000.0;

@@ -233,6 +233,9 @@ impl Engine {
             Some(Extension::Shipped(queue)) => {
                 self.features.moves.shipment_ended(&mut self.store, sender, &queue)
             }
+            Some(Extension::OrderIncomplete { request, cause }) => {
+                self.features.bulk.incomplete_message(request, cause)
+            }
             Some(Extension::Released) => self.replicator.release_confirmed(sender, job),
             Some(Extension::Withdrawn(others)) => {
                 self.replicator.batch_withdrawn(&mut self.store, job, &others)

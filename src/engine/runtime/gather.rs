@@ -70,6 +70,11 @@ impl<T> Gather<T> {
         if round.outstanding.is_empty() { self.close(id) } else { None }
     }
 
+    /// What has been merged so far, if the round is open.
+    pub(crate) fn merged_mut(&mut self, id: u64) -> Option<&mut T> {
+        self.rounds.get_mut(&id).map(|round| &mut round.merged)
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.deadlines.first().map(|(at, _)| *at)
     }

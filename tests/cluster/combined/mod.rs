@@ -3,6 +3,7 @@
 mod admission;
 mod at_most_once;
 mod batches;
+mod bulk;
 mod chains;
 mod final_ends;
 mod handoff;

@@ -1,14 +1,16 @@
 //! ENQUEUE IN and CANCEL IN: enqueue or cancel every job that a search finds, on all nodes.
 //!
 //! Each node handles the jobs that it is responsible for, so that none is handled twice, and reports their number at the end.
-//! Enqueueing a dead letter redrives it, as MOVE does. The client gets the sum when all nodes have reported, or after a minute
-//! what has been reported by then; the work goes on.
+//! Enqueueing a dead letter redrives it, as MOVE does. The client gets the sum if all members have reported within a minute,
+//! and none has left a job out. Otherwise it gets the error PARTIAL; work that has begun goes on.
+
+use std::collections::VecDeque;
 
 use super::moving::{self, MOST_IN_TRANSIT, MOST_TASKS};
-use crate::bus::Message;
+use crate::bus::{Extension, Message};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Reply;
+use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::features::query::dashboard;
@@ -22,7 +24,7 @@ use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
-use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, UnixMillis};
+use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, UnixMillis, counted};
 
 /// How many jobs one piece handles at most.
 const MOST_AT_ONCE: usize = 200;
@@ -34,6 +36,50 @@ const PAUSE: Millis = Millis(1);
 const READ_TIMEOUT: Millis = Millis(10_000);
 /// How long a client waits at most.
 const TIMEOUT: Millis = Millis(60_000);
+/// How much memory the tasks may take that wait for their turn: about 20,000 with short names and texts.
+const MOST_WAITING_BYTES: usize = 4 << 20;
+
+/// Why a node has left jobs out. The numbers travel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Omission {
+    Busy = 0,
+    Refused = 1,
+    Unreadable = 2,
+    /// A cause that a later version knows.
+    Other = 3,
+}
+
+impl Omission {
+    fn from_number(number: u64) -> Omission {
+        let mut known = [Omission::Busy, Omission::Refused, Omission::Unreadable].into_iter();
+        known.find(|cause| *cause as u64 == number).unwrap_or(Omission::Other)
+    }
+
+    const fn text(self) -> &'static str {
+        match self {
+            Omission::Busy => "a node is busy with too many such commands",
+            Omission::Refused => "a queue refuses dead letters: it is full, paused or short of memory",
+            Omission::Unreadable => "a node could not read spilled bodies",
+            Omission::Other => "a node left jobs out",
+        }
+    }
+}
+
+/// What one node, or all that have reported so far, have done.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    jobs: u64,
+    omission: Option<Omission>,
+}
+
+/// An operation that began at this node.
+#[derive(Debug)]
+struct Operation {
+    client: Option<ClientId>,
+    /// Whether it names one job by its ID. It is then complete as soon as any node has handled that job.
+    is_single: bool,
+    tally: Tally,
+}
 
 /// This node's part of one operation.
 #[derive(Debug)]
@@ -43,19 +89,27 @@ struct Task {
     scan: JobScan,
     /// Younger jobs are left alone, so that a redriven job which fails again is not redriven again.
     created_until: Ctime,
-    done: u64,
+    done: Tally,
     next_at: UnixMillis,
     /// The node that gets the count, and its request ID.
     asked_by: NodeId,
     request: u64,
 }
 
+impl Task {
+    fn bytes(&self) -> usize {
+        size_of::<Task>() + self.search.queue.as_deref().map_or(0, <[u8]>::len) + self.search.text.len()
+    }
+}
+
 /// The bulk operations that have not finished.
 #[derive(Debug, Default)]
 pub(crate) struct BulkOperations {
     tasks: Vec<Task>,
-    /// Those of this node: who waits, and the count so far.
-    counts: Gather<(Option<ClientId>, u64)>,
+    /// The tasks beyond [`MOST_TASKS`], oldest first, and their size.
+    waiting: VecDeque<Task>,
+    waiting_bytes: usize,
+    counts: Gather<Operation>,
 }
 
 impl BulkOperations {
@@ -84,7 +138,9 @@ impl BulkOperations {
         out: &mut Effects,
     ) {
         let asked = store.nodes.responsive();
-        let number = self.counts.begin((client, 0), store.nodes.members(), asked, store.rt.now + TIMEOUT);
+        let operation =
+            Operation { client, is_single: JobId::parse(&search.text).is_ok(), tally: Tally::default() };
+        let number = self.counts.begin(operation, store.nodes.members(), asked, store.rt.now + TIMEOUT);
         if let Some(client) = client {
             store.rt.blocked.insert(client, WaitsFor::Nodes);
         }
@@ -107,20 +163,26 @@ impl BulkOperations {
     ) {
         let asked_by = store.nodes.id(sender);
         store.rt.work_by(store.rt.now + PAUSE);
-        if self.tasks.len() >= MOST_TASKS {
-            return self.report_count(store, asked_by, request, 0, out);
-        }
         let created_until = if search.dead { store.close_generation() } else { Ctime(u64::MAX) };
-        self.tasks.push(Task {
+        let task = Task {
             order,
             search: search.to_static(),
             scan: JobScan::START,
             created_until,
-            done: 0,
+            done: Tally::default(),
             next_at: store.rt.now,
             asked_by,
             request,
-        });
+        };
+        if self.tasks.len() < MOST_TASKS {
+            self.tasks.push(task);
+        } else if self.waiting_bytes + task.bytes() <= MOST_WAITING_BYTES {
+            self.waiting_bytes += task.bytes();
+            return self.waiting.push_back(task);
+        } else {
+            let done = Tally { jobs: 0, omission: Some(Omission::Busy) };
+            return self.report_count(store, asked_by, request, done, out);
+        }
         // What is soon done is done at once.
         self.continue_bulk(store, replicator, out);
     }
@@ -141,6 +203,13 @@ impl BulkOperations {
             } else {
                 self.report_count(store, task.asked_by, task.request, task.done, out);
             }
+        }
+        while self.tasks.len() < MOST_TASKS
+            && let Some(task) = self.waiting.pop_front()
+        {
+            self.waiting_bytes -= task.bytes();
+            self.tasks.push(Task { next_at: store.rt.now + PAUSE, ..task });
+            store.rt.work_by(store.rt.now + PAUSE);
         }
         while let Some(gathered) = self.counts.pop_overdue(store.rt.now) {
             answer_count(store, gathered, out);
@@ -168,13 +237,26 @@ impl BulkOperations {
         store: &mut Store,
         asked_by: NodeId,
         number: u64,
-        jobs: u64,
+        Tally { jobs, omission }: Tally,
         out: &mut Effects,
     ) {
+        let cause = omission.map(|omission| omission as u64);
         if asked_by == store.nodes.me() {
+            cause.into_iter().for_each(|cause| self.incomplete_message(number, cause));
             self.count_message(store, NodeIndex::MYSELF, number, jobs, out);
         } else if let Some(node) = store.nodes.find_member(&asked_by) {
+            if let Some(cause) = cause {
+                let incomplete = Extension::OrderIncomplete { request: number, cause };
+                store.send_extension(NodeSet::only(node), JobId::from_bytes([0; 24]), &incomplete, out);
+            }
             store.nodes.send(node, Outgoing::Other(Box::new(Message::OrderDone { number, jobs })), out);
+        }
+    }
+
+    /// A node has left jobs out. Its count follows.
+    pub(crate) fn incomplete_message(&mut self, number: u64, cause: u64) {
+        if let Some(Operation { tally, .. }) = self.counts.merged_mut(number) {
+            tally.omission = Some(Omission::from_number(cause));
         }
     }
 
@@ -187,7 +269,9 @@ impl BulkOperations {
         jobs: u64,
         out: &mut Effects,
     ) {
-        if let Some(gathered) = self.counts.reply(number, sender, |(_, sum)| *sum = sum.saturating_add(jobs))
+        if let Some(gathered) = self
+            .counts
+            .reply(number, sender, |Operation { tally, .. }| tally.jobs = tally.jobs.saturating_add(jobs))
         {
             answer_count(store, gathered, out);
         }
@@ -226,27 +310,36 @@ fn run_piece(
     }
     task.scan = scan;
     let ids: Vec<JobId> = found.iter().map(|index| store.jobs[*index].id).collect();
-    task.done += match task.order {
-        Order::End if ids.is_empty() => 0,
-        Order::End => replicator.cancel(store, &ids, out) as u64,
+    if reads.has_failed() {
+        task.done.omission = Some(Omission::Unreadable);
+    }
+    match task.order {
+        Order::End if ids.is_empty() => {}
+        Order::End => task.done.jobs += replicator.cancel(store, &ids, out) as u64,
         Order::Queue => {
-            ids.iter().map(|id| u64::from(queue_now(store, replicator, id, task.search.dead, out))).sum()
+            for id in &ids {
+                match queue_now(store, replicator, id, task.search.dead, out) {
+                    Ok(is_queued) => task.done.jobs += u64::from(is_queued),
+                    Err(_) => task.done.omission = Some(Omission::Refused),
+                }
+            }
         }
-    };
+    }
 }
 
+/// False if the job is not one to queue; an error if the queue of a dead letter refuses it.
 fn queue_now(
     store: &mut Store,
     replicator: &mut Replicator,
     id: &JobId,
     is_letter: bool,
     out: &mut Effects,
-) -> bool {
-    let Some(index) = store.jobs.find(id) else { return false };
-    match store.jobs[index].phase {
+) -> Result<bool, Refusal> {
+    let Some(index) = store.jobs.find(id) else { return Ok(false) };
+    Ok(match store.jobs[index].phase {
         Phase::Queued if is_letter => {
             let home = dead_letter_source(store.jobs.extras(&store.jobs[index])).map(<[u8]>::to_vec);
-            home.is_some_and(|home| moving::move_job(store, replicator, index, &home, out).is_ok())
+            home.map(|home| moving::move_job(store, replicator, index, &home, out)).transpose()?.is_some()
         }
         Phase::Delayed
         | Phase::BackingOff
@@ -257,13 +350,29 @@ fn queue_now(
         // Only ENQUEUE with the job's ID says that its transaction is committed.
         Phase::Prepared => false,
         Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Reserved | Phase::Ended => false,
-    }
+    })
 }
 
-/// The reply claims only how many jobs were handled, which is true of a partial count as well.
-fn answer_count(store: &mut Store, gathered: Gathered<(Option<ClientId>, u64)>, out: &mut Effects) {
-    if let Gathered::Complete((Some(client), count)) | Gathered::Partial((Some(client), count), _) = gathered
-    {
-        store.rt.blocked.answer(client, Reply::Int(count as i64), out);
-    }
+/// A plain count says that no matching job is left.
+fn answer_count(store: &mut Store, gathered: Gathered<Operation>, out: &mut Effects) {
+    let (Operation { client, is_single, tally }, missing) = match gathered {
+        Gathered::Complete(operation) => (operation, 0),
+        Gathered::Partial(operation, missing) => (operation, missing.len()),
+    };
+    let cause = match missing {
+        _ if is_single && tally.jobs > 0 => None,
+        0 => tally.omission.map(|omission| omission.text().to_owned()),
+        _ => Some(format!("{} did not answer", counted(missing, "node", "nodes"))),
+    };
+    let Some(client) = client.filter(|client| store.rt.blocked.waits_for(*client).is_some()) else { return };
+    let Some(cause) = cause else {
+        return store.rt.blocked.answer(client, Reply::Int(tally.jobs as i64), out);
+    };
+    store.rt.blocked.remove(client);
+    let jobs = counted(tally.jobs, "job", "jobs");
+    out.refuse(
+        client,
+        Refusal::NotEnoughNodes,
+        format!("PARTIAL {jobs} handled, but {cause}; repeat the command later"),
+    );
 }

@@ -128,7 +128,8 @@ impl Shipments {
 
 /// False when the shipment is over.
 fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> bool {
-    let to = store.nodes.find_member(&shipment.to).filter(|node| store.nodes.responsive().contains(*node));
+    let takers = store.nodes.without_leaving(store.nodes.responsive());
+    let to = store.nodes.find_member(&shipment.to).filter(|node| takers.contains(*node));
     let Some(to) = to else { return false };
     if shipment.matches.is_searching() {
         let slots = store.scan_slots.take();

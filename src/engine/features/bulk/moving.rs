@@ -8,6 +8,9 @@
 //!
 //! Dead letters belong to no group, so nothing tells which ones must go first. Before it moves one whose job had a group,
 //! the node therefore collects those of all other nodes, and then moves them oldest first.
+//!
+//! A MOVE is complete only if every other node has said that it has sent its jobs. It is partial if one is out of reach in the
+//! end, or if this node begins to leave: a leaving node must not fetch jobs.
 
 use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
 use crate::bus::{Features, MAX_JOBS, Message};
@@ -44,6 +47,8 @@ const GROUP_TIMEOUT: Millis = Millis(3000);
 pub(super) const MOST_TASKS: usize = 100;
 /// How many jobs that cannot be moved are passed over in search of one that can.
 const MOST_PASSED_OVER: usize = 1000;
+/// A longer name of a queue may not fit into the message by which a node says that it has sent all jobs.
+const LONGEST_CONFIRMED_NAME: usize = 128 * 1024;
 const NANOS_PER_MS: u64 = 1_000_000;
 
 /// All MOVEs of this node, running or ended.
@@ -55,6 +60,19 @@ pub(crate) struct Moves {
 impl Moves {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         self.tasks.iter().filter(|task| task.is_running).map(|task| task.next_at).min()
+    }
+
+    /// A node is no member any more, and its row will be freed.
+    pub(crate) fn forget_node(&mut self, node: NodeIndex) {
+        self.tasks.iter_mut().for_each(|task| task.shipped.remove(node));
+    }
+
+    /// This node begins to leave.
+    pub(crate) fn stop_for_drain(&mut self) {
+        for task in self.tasks.iter_mut().filter(|task| task.is_running) {
+            (task.is_running, task.is_partial) = (false, true);
+            tracing::warn!(queue = %task.from.escape_ascii(), moved = task.moved, "MOVE stopped: this node is leaving");
+        }
     }
 }
 
@@ -77,6 +95,10 @@ struct Task {
     /// Why the destination takes no job at the moment.
     refusal: Option<Refusal>,
     is_running: bool,
+    /// Whether it has ended although jobs may be left.
+    is_partial: bool,
+    /// The nodes that have sent all their jobs.
+    shipped: NodeSet,
     next_at: UnixMillis,
     last_job_at: UnixMillis,
     collection: Collection,
@@ -102,6 +124,7 @@ impl Moves {
     ) -> Reply {
         let tasks = &mut self.tasks;
         match (request, tasks.iter().position(|task| *task.from == *from)) {
+            (MoveJobs::Start { .. }, _) if store.nodes.is_leaving() => Reply::Refused(Refusal::Leaving),
             (MoveJobs::Start { .. }, Some(at)) if tasks[at].is_running => Reply::Refused(Refusal::IsMoving),
             (MoveJobs::Start { to, count, rate, filter }, known) => {
                 known.into_iter().for_each(|at| drop(tasks.remove(at)));
@@ -127,6 +150,8 @@ impl Moves {
                     in_transit: Vec::new(),
                     refusal: None,
                     is_running: true,
+                    is_partial: false,
+                    shipped: NodeSet::EMPTY,
                     next_at: store.rt.now,
                     last_job_at: store.rt.now,
                     collection: Collection::NotNeededYet,
@@ -147,17 +172,24 @@ impl Moves {
     fn state_of_move(&self, store: &Store, at: usize) -> Reply {
         let task = &self.tasks[at];
         let in_transit = task.in_transit.iter().filter(|id| is_replicating(store, id)).count() as u64;
-        let state = if task.is_running || in_transit > 0 { "running" } else { "ended" };
+        let state = match (task.is_running || in_transit > 0, task.is_partial) {
+            (true, _) => "running",
+            (false, true) => "partial",
+            (false, false) => "ended",
+        };
         let is_stuck = in_transit > 0 && store.rt.now.since(task.last_job_at) >= Millis(1000);
         let refusal = task.refusal.filter(|_| task.is_running).or(is_stuck.then_some(Refusal::NotReplicated));
+        let is_overdue = task.is_running && store.rt.now.since(task.last_job_at) >= DONE_AFTER;
+        let waiting = refusal.map(Refusal::reason).or(is_overdue.then_some("a node does not answer"));
         let rows = [("state", state.to_owned()), ("moved", (task.moved - in_transit).to_string())];
-        let rows = rows.into_iter().chain(refusal.map(|why| ("waiting", why.reason().to_owned())));
+        let rows = rows.into_iter().chain(waiting.map(|why| ("waiting", why.to_owned())));
         Reply::Words(rows.map(|(name, value)| vec![name.into(), value.into()]).collect())
     }
 
     /// A node has sent all jobs of a queue that this node asked for.
     pub(crate) fn shipment_ended(&mut self, store: &mut Store, sender: NodeIndex, queue: &[u8]) {
         for task in self.tasks.iter_mut().filter(|task| task.is_running && *task.from == *queue) {
+            task.shipped.insert(sender);
             if let Collection::Awaits { nodes, .. } = &mut task.collection {
                 nodes.remove(sender);
                 task.next_at = store.rt.now;
@@ -283,7 +315,13 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
         return std::iter::from_fn(|| matches.next(&store.jobs)).find_map(destination);
     }
     let (_, queue) = store.queues.find_queue(&task.from)?;
-    queue.created_until(&store.jobs, task.created_until).take(MOST_PASSED_OVER).find_map(destination)
+    let mut jobs = queue.created_until(&store.jobs, task.created_until);
+    let found = jobs.by_ref().take(MOST_PASSED_OVER).find_map(destination);
+    if found.is_none() && !queue.is_purging() && jobs.next().is_some() {
+        // The jobs behind these are found by a search of the job table.
+        task.matches = Some(Matches::new(None));
+    }
+    found
 }
 
 /// No job is at hand: the search goes on, or other nodes may have more.
@@ -295,11 +333,15 @@ fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
         task.last_job_at += SEARCH_PAUSE;
         return;
     }
-    // Jobs that the destination refuses would stay here, and keep a drain from finishing.
-    let blocks_drain = store.nodes.is_leaving() && task.refusal.is_some();
-    task.is_running =
-        !store.nodes.is_alone() && !blocks_drain && store.rt.now.since(task.last_job_at) < DONE_AFTER;
-    if !task.is_running {
+    task.refusal = None;
+    let is_quiet = store.nodes.is_alone() || store.rt.now.since(task.last_job_at) >= DONE_AFTER;
+    let answering = store.nodes.members().without(store.nodes.unresponsive());
+    // Older nodes do not say when they have sent all, and RC1 is not asked for the jobs of a search.
+    let confirming = answering.intersection(store.nodes.those_with(Features::EXTENSIONS));
+    if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
+        let asked =
+            if task.matches.is_some() { answering.intersection(store.nodes.responsive()) } else { answering };
+        (task.is_running, task.is_partial) = (false, !asked.contains_all(store.nodes.members()));
         return;
     }
     task.next_at = store.rt.now + SEARCH_EVERY;

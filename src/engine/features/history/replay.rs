@@ -47,6 +47,11 @@ impl Replays {
             .min()
     }
 
+    /// How many replays keep a leaving node from being stopped. Each adds jobs, and would end with the node.
+    pub(crate) fn holding_up_drain(&self, store: &Store) -> usize {
+        if store.nodes.is_leaving() { self.tasks.iter().filter(|task| task.is_running()).count() } else { 0 }
+    }
+
     /// Forgets all replays. Numbers are not used again, since reads may still be under way.
     pub(crate) fn clear(&mut self) {
         self.tasks.clear();

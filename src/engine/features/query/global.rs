@@ -41,6 +41,8 @@ struct Question {
     /// By the order of a scan.
     queues: BTreeMap<(u64, Box<[u8]>), QueueFigures>,
     about: GlobalAbout,
+    /// The queue, unless this is a scan.
+    name: Option<Box<[u8]>>,
     /// Up to where all who answered have told everything.
     scanned: u64,
 }
@@ -96,6 +98,7 @@ impl Questions {
             answered: 0,
             queues: BTreeMap::new(),
             about,
+            name: queue.map(Into::into),
             scanned: u64::MAX,
         };
         let question = self.asked.begin(merged, store.nodes.members(), asked, deadline);
@@ -237,6 +240,10 @@ impl Question {
 
     fn answer(mut self, silent: u32, now: UnixMillis) -> Reply {
         self.queues.retain(|(place, _), _| *place <= self.scanned);
+        // A silent node may have the queue, so the reply must not say that there is none.
+        if let Some(name) = self.name.filter(|_| silent > 0 && self.queues.is_empty()) {
+            self.queues.insert((0, name.clone()), QueueFigures { name, ..QueueFigures::default() });
+        }
         let cursor = if self.scanned == u64::MAX { 0 } else { self.scanned };
         Reply::Global(Box::new(GlobalFigures {
             about: match self.about {

@@ -140,6 +140,7 @@ impl Call {
         self.error().is_none_or(|error| {
             error.starts_with("NOREPL Timeout")
                 || error.contains("job removed")
+                || error.starts_with("PARTIAL")
                 // A forwarded command whose holder has not answered within a second.
                 || (error.starts_with("STALE") && self.finished - self.sent > 990 * MS)
                 || error.contains("error saving")
