@@ -28,8 +28,9 @@ pub(super) fn add_targets(
     if !policy.is_topic() {
         return Ok(());
     }
-    // A status check that is redriven is still one.
-    let origin = if origin == Origin::Move && is_derived(&job.extras) { Origin::StatusCheck } else { origin };
+    // A status check that is redriven or replayed is still one.
+    let is_check = matches!(origin, Origin::Move | Origin::Replay) && is_derived(&job.extras);
+    let origin = if is_check { Origin::StatusCheck } else { origin };
     let bindings = store.queues.policies.bindings(job.queue);
     let followed = bindings.filter(|all| all.any().is_some_and(|one| origin.follows(one, job.queue)));
     let lists: Vec<Vec<&[u8]>> = followed.map(|bindings| bindings.queues_for(&job.extras)).collect();

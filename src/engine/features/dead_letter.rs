@@ -18,7 +18,7 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
-use crate::types::extras::{self, DEAD_LETTER, DIED_IN, FIRST_RETRY, Pairs, TARGETS};
+use crate::types::extras::{self, DEAD_LETTER, DIED_IN, FIRST_RETRY, PREPARED, Pairs, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Derivation, EndReason, Millis, NodeIndex, NodeSet, Span32};
 
@@ -55,7 +55,8 @@ impl Death {
     }
 }
 
-/// Replaces a job by its dead letter. False if that cannot be: a dead letter does not die again.
+/// Replaces a job by its dead letter. False if that cannot be: a dead letter does not die again, and an uncommitted job
+/// never does.
 pub(super) fn dead_letter(
     store: &mut Store,
     replicator: &mut Replicator,
@@ -117,7 +118,9 @@ fn can_die(store: &Store, job: &Job) -> bool {
     // A letter that came by way of an older node has lost its metadata, and is known by its queue.
     let is_letter = store.jobs.extras(job).get(DEAD_LETTER).is_some()
         || (queue.ends_with(DEAD_SUFFIX) && store.policy(job.queue).dead_queue == DeadQueue::Default);
-    !is_letter && queue.len() <= extras::MAX_DEAD_FROM_BYTES
+    // A redrive would deliver what its producer has never committed.
+    let is_uncommitted = store.jobs.extras(job).get(PREPARED).is_some();
+    !is_letter && !is_uncommitted && queue.len() <= extras::MAX_DEAD_FROM_BYTES
 }
 
 /// The retry time that a redrive restores. That of a job for a topic only times the takeover of its fan-out.

@@ -108,6 +108,8 @@ impl Engine {
                 arbitration::queued_message(&mut self.store, sender, job, counts, totals, out)
             }
             Notice::SetAck { nodes_known, digest, done } => {
+                // A node that does not hold a job passes on any ACKJOB as done, which commits nothing.
+                let done = done && !(nodes_known == 0 && fan_out::awaits_commit(&self.store, &job));
                 if done && self.store.jobs.extras_bytes() > 0 {
                     fan_out::replicate_fan_out(&mut self.store, &self.replicator, &job);
                 }

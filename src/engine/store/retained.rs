@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::Store;
 use super::heap::tree_entry_bytes;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PRIORITY, SPILLED};
+use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, SPILLED};
 use crate::types::{Ctime, EndReason, Extras, JobId, KeptJob};
 
 /// The longest body that is kept, and the longest name of its queue: with both and a result an outcome still fits into a record.
@@ -66,7 +66,10 @@ impl Store {
     /// Adds to the outcome of a job what its queue wants to be kept of it.
     pub(crate) fn note_kept(&self, index: JobIndex, why: EndReason, outcome: &mut Extras<'static>) {
         let job = &self.jobs[index];
-        let is_kept = matches!(why, EndReason::Acknowledged | EndReason::Expired | EndReason::Distributed);
+        // A replay would deliver an uncommitted job. Of the commit of a job for a topic, replicas learn only by its fan-out.
+        let is_kept = why == EndReason::Distributed
+            || (matches!(why, EndReason::Acknowledged | EndReason::Expired)
+                && self.jobs.extras_at(index).get(PREPARED).is_none());
         let fits = |queue: &[u8]| job.body.len() <= LONGEST_BODY && queue.len() <= LONGEST_NAME;
         let Some(queue) = self.queue_name_of(job).filter(|queue| is_kept && fits(queue)) else {
             return;

@@ -15,3 +15,4 @@ mod phases;
 mod replay;
 mod retries;
 mod support;
+mod uncommitted;

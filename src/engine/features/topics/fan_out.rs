@@ -126,6 +126,15 @@ pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: Job
     }
 }
 
+/// Whether this is a prepared job for a topic.
+pub(crate) fn awaits_commit(store: &Store, id: &JobId) -> bool {
+    store
+        .jobs
+        .find(id)
+        .map(|index| &store.jobs[index])
+        .is_some_and(|job| job.phase == Phase::Prepared && store.jobs.extras(job).get(TARGETS).is_some())
+}
+
 /// Another node says that it has done this job. If it is one for a topic, this node makes its replicas of the bound jobs.
 #[cold]
 #[inline(never)]

@@ -75,7 +75,7 @@ impl<'a> Model<'a> {
         let members = || self.members(job.family);
         let is_committed =
             |by| members().any(|member| member.effective(&["ENQUEUE"]).any(|call| call.sent <= by));
-        if job.is_first_hand() && family.has("PREPARED") && !is_committed(at) {
+        if job.attribute("prepared-job").is_none() && family.has("PREPARED") && !is_committed(at) {
             self.blame("delivered-without-commit", job, delivery, "before ENQUEUE");
         }
         // The DELAY of a prepared job only postpones its first status check.
