@@ -67,14 +67,7 @@ pub(crate) fn admit(
     if origin.obeys_limits() && store.is_short_of_memory() && !store.free_memory() {
         return Err(Refusal::OutOfMemory);
     }
-    if let Some(at) = job.at {
-        // A date in the past is now.
-        job.delay = Span32::new(at.since(store.rt.now));
-    }
-    if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
-        // The commit needs it, and a later replica is told the time to the next status check instead.
-        job.extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
-    }
+    settle_delay(store, &mut job);
     let name = store.queues.find(job.queue);
     let policy = store.policy_by_name(name, job.queue);
     let spilled = source.and_then(|source| store.jobs[source].body.spilled());
@@ -130,6 +123,18 @@ pub(crate) fn admit(
         timeout: job.timeout,
         kept_here: kept_here || (needs_room && !store.nodes.is_leaving()),
     })
+}
+
+#[inline(always)]
+fn settle_delay(store: &Store, job: &mut AddJob<'_>) {
+    if let Some(at) = job.at {
+        // A date in the past is now.
+        job.delay = Span32::new(at.since(store.rt.now));
+    }
+    if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
+        // The commit needs it, and a later replica is told the time to the next status check instead.
+        job.extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
+    }
 }
 
 fn usage_of(job: &AddJob<'_>, batch: Option<Usage>) -> Usage {

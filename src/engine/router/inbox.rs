@@ -209,15 +209,10 @@ impl Engine {
                 outcome_transfer::outcome_offered(&mut self.store, sender, job, left, &extras, out)
             }
             Some(Extension::OutcomeStored { is_new }) => self.replicator.outcome_stored(sender, job, is_new),
-            Some(Extension::Forward { request, command }) => fencing::forward_message(
-                &mut self.store,
-                &mut self.replicator,
-                sender,
-                job,
-                request,
-                &command,
-                out,
-            ),
+            Some(Extension::Forward { request, command }) => {
+                let Engine { store, replicator, .. } = self;
+                fencing::forward_message(store, replicator, sender, job, request, &command, out)
+            }
             Some(Extension::Forwarded { request, result }) => {
                 self.features.forwards.forwarded_message(&mut self.store, sender, request, &result, out);
                 self.features.continue_chains(&mut self.store, &mut self.replicator, &mut self.searches, out);
