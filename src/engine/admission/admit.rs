@@ -6,10 +6,10 @@
 use std::num::NonZeroU16;
 
 use super::origin::Origin;
-use super::targets;
+use super::{room, targets};
 use crate::engine::api::body::JobBody;
 use crate::engine::api::policy::Policy;
-use crate::engine::api::policy::values::{GroupOrder, Rate};
+use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::{AddJob, Replication};
 use crate::engine::replication::placement::DISKS;
@@ -67,14 +67,7 @@ pub(crate) fn admit(
     if origin.obeys_limits() && store.is_short_of_memory() && !store.free_memory() {
         return Err(Refusal::OutOfMemory);
     }
-    if let Some(at) = job.at {
-        // A date in the past is now.
-        job.delay = Span32::new(at.since(store.rt.now));
-    }
-    if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
-        // The commit needs it, and a later replica is told the time to the next status check instead.
-        job.extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
-    }
+    settle_delay(store, &mut job);
     let name = store.queues.find(job.queue);
     let policy = store.policy_by_name(name, job.queue);
     let spilled = source.and_then(|source| store.jobs[source].body.spilled());
@@ -84,17 +77,23 @@ pub(crate) fn admit(
         check_options(&job, &terms)?;
         check_cluster(store, &job, &policy, &terms, kept_here)?;
     }
+    let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.says_more && origin.obeys_limits() {
-        let usage = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() });
-        store.check_tenants(&policy, usage_of(&job, usage.or(batch)), source)?;
+        store.check_tenants(&policy, usage_of(&job, stored), source)?;
     }
-    let has_limit = job.maxlen.is_some() || policy.rejects_when_full();
+    let has_limit = job.maxlen.is_some() || policy.has_length_limit();
     if origin.obeys_limits() && (has_limit || policy.pause.input) {
         check_queue(store, replicator, &job, name, &policy, batch)?;
     }
-    let mut targets_purged_until = None;
+    let targets_purged_until = match policy.says_more {
+        true => targets::add_targets(store, &mut job, &policy, origin, &mut terms)?,
+        false => None,
+    };
+    // A job that enters its own queue again takes the room of its source.
+    let needs_room = origin.waits_for_room()
+        && source.is_none_or(|source| Some(store.jobs[source].queue) != name)
+        && room::check_room(store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.says_more {
-        targets_purged_until = targets::add_targets(store, &mut job, &policy, origin, &mut terms)?;
         if origin.obeys_limits() {
             store.check_memory_for(&job.extras, usage_of(&job, batch))?;
         }
@@ -114,7 +113,7 @@ pub(crate) fn admit(
         holders: source.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
         queue,
         ctime: ctime.max(targets_purged_until.and_then(|until| store.ctime_after_purge(queue, until))),
-        reserves_room: has_limit && job.delay.is_zero(),
+        reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,
         ttl: terms.ttl,
@@ -124,8 +123,20 @@ pub(crate) fn admit(
         replicate_min: terms.replicate_min,
         replication: job.replication,
         timeout: job.timeout,
-        kept_here,
+        kept_here: kept_here || (needs_room && !store.nodes.is_leaving()),
     })
+}
+
+#[inline(always)]
+fn settle_delay(store: &Store, job: &mut AddJob<'_>) {
+    if let Some(at) = job.at {
+        // A date in the past is now.
+        job.delay = Span32::new(at.since(store.rt.now));
+    }
+    if !job.extras.is_empty() && job.extras.get(PREPARED).is_some() {
+        // The commit needs it, and a later replica is told the time to the next status check instead.
+        job.extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
+    }
 }
 
 fn usage_of(job: &AddJob<'_>, batch: Option<Usage>) -> Usage {
@@ -292,7 +303,7 @@ fn check_queue(
         Err(Refusal::QueueTooLong)
     } else if policy.pause.input {
         Err(Refusal::Paused)
-    } else if policy.rejects_when_full() && Capacity::of(policy).is_full(used.jobs, used.bytes) {
+    } else if policy.overflow == Overflow::Reject && Capacity::of(policy).is_full(used.jobs, used.bytes) {
         Err(Refusal::QueueFull)
     } else {
         Ok(())

@@ -3,6 +3,7 @@
 mod admission;
 mod at_most_once;
 mod batches;
+mod bulk;
 mod chains;
 mod final_ends;
 mod handoff;
@@ -15,3 +16,4 @@ mod purge_times;
 mod replay;
 mod retries;
 mod support;
+mod uncommitted;
