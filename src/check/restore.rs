@@ -107,12 +107,13 @@ fn install(staging: &Path, to: &Path, nodes_name: &str) -> io::Result<()> {
 }
 
 fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
-    let mut options = format!("--dir {} --appendonly yes", shown(to));
+    let word = |text: &str| crate::types::quoting::shell_word(text.as_bytes()).into_owned();
+    let mut options = format!("--dir {} --appendonly yes", word(&shown(to)));
     if backup.manifest.aof_name != "disque.aof" {
-        options += &format!(" --appendfilename {}", backup.manifest.aof_name);
+        options += &format!(" --appendfilename {}", word(&backup.manifest.aof_name));
     }
     if backup.nodes_name != "nodes.conf" {
-        options += &format!(" --cluster-config-file {}", backup.nodes_name);
+        options += &format!(" --cluster-config-file {}", word(&backup.nodes_name));
     }
     let mut notes = vec![match cluster_name {
         Some(name) => format!(
@@ -126,7 +127,7 @@ fn advice(backup: &Backup, to: &Path, cluster_name: Option<&str>) -> String {
         }
     }];
     match backup.manifest.file(Role::Acl) {
-        Some(name) => options += &format!(" --aclfile {name}"),
+        Some(name) => options += &format!(" --aclfile {}", word(name)),
         None if backup.nodes.policies.iter().any(|row| row.is_of_user() && row.stamp.is_none()) => notes.push(
             "The node had an aclfile, which the backup lacks. Start it with that file or with none: an empty one deletes its users.".to_owned(),
         ),

@@ -434,7 +434,10 @@ fn start_again(delay: Millis, start_dir: &Path) -> ServeError {
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::force_capture();
-        tracing::error!("=== DISQUE BUG REPORT: {panic}\n{backtrace}");
+        let panic = panic.to_string().replacen('\n', " ", 1);
+        for line in std::iter::once(panic.as_str()).chain(backtrace.to_string().lines()) {
+            tracing::error!("=== DISQUE BUG REPORT: {line}");
+        }
         std::process::abort();
     }));
 }

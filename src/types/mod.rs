@@ -22,6 +22,8 @@ pub mod limits;
 mod memory_parts;
 mod node;
 pub(crate) mod policy;
+#[cfg(any(feature = "server", feature = "tools"))]
+pub(crate) mod quoting;
 mod search;
 mod spelling;
 mod spilled;

@@ -71,3 +71,4 @@ mod tenants;
 mod text_files;
 mod tls;
 mod unique;
+mod user_text;

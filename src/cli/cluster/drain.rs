@@ -18,7 +18,7 @@ pub(super) fn drain(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
         let text = "is alone: its jobs have nowhere to go. Add a node first (--cluster add)";
         return Err(Fault::Refused(format!("{} {text}", node.name())));
     }
-    let again = format!("disque --cluster drain {}", node.address());
+    let again = super::hint::action("drain", node.address());
     empty(cluster, &mut node, &again)?;
     writeln!(io::stdout(), "{} holds no jobs. It can be stopped now.", node.name())?;
     let other = node.others().filter(|other| other.connected).find_map(Member::dial);
@@ -56,7 +56,7 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     }
     match gone {
         Some(mut gone) => {
-            let again = format!("disque --cluster remove {}", gone.address());
+            let again = super::hint::action("remove", gone.address());
             empty(cluster, &mut gone, &again)?;
             forget(cluster, &mut nodes, &id)?;
             let others = counted(nodes.len(), "node", "nodes");
@@ -75,7 +75,7 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
 fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
     node.ask(&["CLUSTER", "LEAVING", "yes"])?;
     let name = node.name();
-    let options = node::options(node.address());
+    let undo = super::hint::for_shell(node.address(), &[b"CLUSTER", b"LEAVING", b"no"]);
     let mut departure = Departure { fewest: u64::MAX, since: Instant::now() };
     let result = wait(cluster.patience, || {
         node.look()?;
@@ -83,7 +83,7 @@ fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
     });
     let state = format!(
         "{name} goes on leaving: it gives its jobs to the others and keeps no new ones.\nTo wait again: {again}\n\
-         To take it back: disque {options} CLUSTER LEAVING no"
+         To take it back: {undo}"
     );
     result.map_err(|fault| match fault {
         Fault::Late(text) => Fault::Late(format!("{text}\n{state}")),

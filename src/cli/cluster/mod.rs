@@ -5,6 +5,7 @@
 
 mod change;
 mod drain;
+mod hint;
 mod info;
 mod inspect;
 mod node;

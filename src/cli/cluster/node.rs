@@ -80,17 +80,9 @@ impl Member {
     }
 }
 
-/// How `disque` is told to ask the node at this address.
-pub(super) fn options(address: &Address) -> String {
-    match address {
-        Address::Tcp { host, port } => format!("-h {host} -p {port}"),
-        Address::Unix(path) => format!("-s {}", path.display()),
-    }
-}
-
 /// The command by which the cluster of the node at this address forgets another one.
 pub(super) fn removal(address: &Address, id: &str) -> String {
-    format!("disque {} --cluster remove {id}", options(address))
+    super::hint::for_shell(address, &[b"--cluster", b"remove", id.as_bytes()])
 }
 
 impl Node {

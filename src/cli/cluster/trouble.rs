@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use super::node::{self, Member, Node, millis_now, options};
-use super::{Cluster, Exit, Fault};
+use super::node::{self, Member, Node, millis_now};
+use super::{Cluster, Exit, Fault, hint};
 use crate::cli::columns::{Shape, lines, terminal_width};
 use crate::cli::format::{shown_name, span};
 use crate::resp::Reply;
@@ -99,9 +99,9 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
             table.iter().try_for_each(|line| writeln!(stdout, "{line}"))?;
         }
         for (queue, letters) in &counts {
+            let redrive = hint::for_shell(nodes[0].address(), &[b"MOVE", queue]);
             let (queue, letters) = (shown_name(queue), counted(*letters, "dead letter", "dead letters"));
-            let server = options(nodes[0].address());
-            writeln!(stdout, "{queue}: {letters}. To try them again: disque {server} MOVE {queue}")?;
+            writeln!(stdout, "{queue}: {letters}. To try them again: {redrive}")?;
         }
         unreachable(&missing, &mut stdout)?;
         if counts.is_empty() && missing.is_empty() {
@@ -145,7 +145,7 @@ struct Sum {
 /// Jobs that wait in queues, and that nobody fetches.
 fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Finding>) -> Result<(), Fault> {
     let mut sums: BTreeMap<Vec<u8>, Sum> = BTreeMap::new();
-    for node in nodes {
+    for node in nodes.iter_mut() {
         let names = node.queue_names(MOST_QUEUES)?;
         for (name, stat) in names.iter().zip(node.queue_stats(&names)?) {
             let sum = sums.entry(name.clone()).or_default();
@@ -165,16 +165,17 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
         let wait = if sum.jobs == 1 { "waits" } else { "wait" };
         let jobs = format!("{} {wait}", counted(sum.jobs, "job", "jobs"));
         let oldest = span(sum.oldest);
+        let command = |words: &[&[u8]]| hint::for_prompt(nodes[0].address(), words);
         let why = if sum.paused {
-            format!("{jobs}, since the queue is paused. To let them go: PAUSE {queue} none BCAST")
+            let resume = command(&[b"PAUSE", &name, b"none", b"BCAST"]);
+            format!("{jobs}, since the queue is paused. To let them go: {resume}")
         } else if sum.is_held_by_limits && sum.oldest >= LONG {
-            format!(
-                "{jobs}, the oldest for {oldest}, since the queue is at its limit. See QCONF GET {queue} rate in-flight"
-            )
+            let limits = command(&[b"QCONF", b"GET", &name, b"rate", b"in-flight"]);
+            format!("{jobs}, the oldest for {oldest}, since the queue is at its limit. See {limits}")
         } else if sum.is_held_by_groups && sum.oldest >= LONG {
             format!(
-                "{jobs}, the oldest for {oldest}, behind unfinished jobs of the same groups. If one of those always fails: QCONF \
-                 SET {queue} max-deliveries 10"
+                "{jobs}, the oldest for {oldest}, behind unfinished jobs of the same groups. If one of those always fails: {}",
+                command(&[b"QCONF", b"SET", &name, b"max-deliveries", b"10"])
             )
         } else if sum.waiting == 0 && sum.in_flight == 0 {
             format!(

@@ -17,6 +17,7 @@ use super::{App, access, json, policy, schedules};
 use crate::engine::JobStates;
 use crate::net::server::Server;
 use crate::resp::{Reply, encode_request};
+use crate::types::quoting::shell_words;
 use crate::types::{EndReason, JobId, JobSearch, QueueFigures};
 
 /// Default and maximum page sizes.
@@ -233,7 +234,7 @@ async fn act(
     access::check_same_origin(request)?;
     let text = request.json_text().map_err(|why| Response::text(400, why))?;
     let words = parse(&text).ok_or_else(|| Response::text(400, usage))?;
-    let command = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
+    let command = shell_words(&words);
     tracing::info!(command, peer = %caller.peer, "the dashboard runs a command");
     let failed = |(code, why)| Response::text(code, why);
     let mut session = Session::open(caller, &app.event_loop).await.map_err(failed)?;

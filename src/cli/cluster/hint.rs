@@ -1,0 +1,32 @@
+//! Commands that the actions suggest. Names in them come from other users, so each is quoted for where it will be pasted.
+
+use std::os::unix::ffi::OsStrExt as _;
+
+use crate::cli::format::quoted;
+use crate::client::connection::Address;
+use crate::types::quoting::{printable, shell_word, shell_words};
+
+/// The shell command that sends these words to the node at this address.
+pub(super) fn for_shell(address: &Address, words: &[&[u8]]) -> String {
+    let client = match address {
+        Address::Tcp { host, port } => format!("disque -h {} -p {port}", shell_word(host.as_bytes())),
+        Address::Unix(path) => format!("disque -s {}", shell_word(path.as_os_str().as_bytes())),
+    };
+    if words.iter().all(|word| printable(word).is_some()) {
+        return format!("{client} {}", shell_words(words));
+    }
+    // No argument can hold NUL, and not every shell has escapes for other bytes. The client has them on its input.
+    let line: Vec<String> = words.iter().map(|word| quoted(word)).collect();
+    format!("printf '%s\\n' {} | {client}", shell_word(line.join(" ").as_bytes()))
+}
+
+/// Only the words, if they mean the same at the client's prompt and in a shell. Otherwise the whole shell command.
+pub(super) fn for_prompt(address: &Address, words: &[&[u8]]) -> String {
+    let needs_no_escape = |word: &&[u8]| printable(word).is_some_and(|text| !text.contains(['\'', '\\']));
+    if words.iter().all(needs_no_escape) { shell_words(words) } else { for_shell(address, words) }
+}
+
+/// The shell command that runs an action of `--cluster` on the node at this address.
+pub(super) fn action(name: &str, address: &Address) -> String {
+    shell_words(&["disque", "--cluster", name, &address.to_string()])
+}
