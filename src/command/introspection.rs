@@ -1,8 +1,10 @@
 //! The command table shown: COMMAND with its subcommands.
 
+use std::collections::BTreeSet;
+
 use super::spec::{ArgDoc, CommandSpec, Repeats};
 use super::{CommandError, CommandTable};
-use crate::resp::{Protocol, Value};
+use crate::resp::{Protocol, Value, write};
 use crate::types::Args;
 
 /// COMMAND with whatever subcommand.
@@ -41,8 +43,23 @@ pub fn command_count(table: &CommandTable) -> Value {
 
 /// COMMAND INFO: the named commands; null for each unknown name.
 pub fn command_info(table: &CommandTable, names: &[&[u8]], protocol: Protocol) -> Value {
-    let entry = |name: &&[u8]| table.find(name).map_or(Value::NullBulk, |spec| row(spec, protocol));
-    Value::Array(names.iter().map(entry).collect())
+    Value::Array(names.iter().map(|name| named_row(table, name, protocol)).collect())
+}
+
+/// The same, encoded row by row: as one value, it takes many times the size of its encoding.
+pub(crate) fn write_command_info(
+    table: &CommandTable,
+    args: &Args<'_>,
+    protocol: Protocol,
+    out: &mut Vec<u8>,
+) {
+    let names = args.iter().skip(2);
+    write::array(out, names.len());
+    names.for_each(|name| named_row(table, name, protocol).encode(protocol, out));
+}
+
+fn named_row(table: &CommandTable, name: &[u8], protocol: Protocol) -> Value {
+    table.find(name).map_or(Value::NullBulk, |spec| row(spec, protocol))
 }
 
 /// COMMAND LIST: all names.
@@ -50,13 +67,19 @@ pub fn command_list(table: &CommandTable) -> Value {
     Value::Array(table.iter().map(|spec| bulk(spec.name)).collect())
 }
 
-/// COMMAND DOCS: the documentation of the named commands, or of all. Unknown names are left out.
+/// COMMAND DOCS: the documentation of the named commands, or of all. Unknown and repeated names are left out.
 pub fn command_docs(table: &CommandTable, names: &[&[u8]]) -> Value {
     let docs = |spec: &CommandSpec| (bulk(spec.name), documentation(spec));
     Value::Map(if names.is_empty() {
         table.iter().map(docs).collect()
     } else {
-        names.iter().filter_map(|name| table.find(name)).map(docs).collect()
+        let mut seen = BTreeSet::new();
+        names
+            .iter()
+            .filter_map(|name| table.find(name))
+            .filter(|spec| seen.insert(spec.index))
+            .map(docs)
+            .collect()
     })
 }
 

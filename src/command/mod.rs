@@ -40,6 +40,7 @@ mod transaction;
 
 pub use arguments::{integer, timeout};
 pub use error::CommandError;
+pub(crate) use introspection::write_command_info;
 pub use introspection::{
     command_count, command_docs, command_info, command_list, command_reply, command_rows,
 };

@@ -125,8 +125,13 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         }
         len @ 5.. if is("set") && len % 2 == 1 => {
             super::arguments::name_or_prefix(args.at(2))?;
-            let pairs = (3..len).step_by(2).map(|at| value(args.at(at), args.at(at + 1)));
-            let values = pairs.collect::<Result<_, _>>()?;
+            let mut values: Vec<(PolicyField, Box<[u8]>)> = Vec::new();
+            for at in (3..len).step_by(2) {
+                let (field, value) = value(args.at(at), args.at(at + 1))?;
+                // The last one counts. Each would be stored and sent with a copy of the name.
+                values.retain(|(earlier, _)| *earlier != field);
+                values.push((field, value));
+            }
             QConf::Set { queue: args.into_arg(2), values }
         }
         _ => return Err(CommandError::QconfSubcommand),

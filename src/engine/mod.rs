@@ -390,7 +390,7 @@ impl Engine {
             Request::QPeek { queue, count } => inspect::peek(&self.store, queue, count, out),
             Request::QStat { queue } => inspect::queue_stat(&self.store, queue),
             Request::QScan(request) => scan::scan_queues(&self.store, &request),
-            Request::JScan(request) => scan::scan_jobs(&self.store, &request),
+            Request::JScan(request) => scan::scan_jobs(&self.store, &request, out),
             _ => unreachable!("the caller has handled the others"),
         }
     }

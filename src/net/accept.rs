@@ -14,7 +14,7 @@ impl Server {
     pub(super) fn accept(&mut self, offset: usize) {
         for _ in 0..ACCEPTS_PER_EVENT {
             match self.listeners[offset].accept(&self.operator.unix_path) {
-                Ok((stream, peer)) => self.admit(stream, peer),
+                Ok((stream, peer)) => _ = self.admit(stream, peer),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -29,18 +29,19 @@ impl Server {
         self.operator.accept_again.push(offset);
     }
 
-    /// Takes in a connection, unless there are too many or it comes from where none may come.
-    pub(super) fn admit(&mut self, mut stream: Stream, peer: String) {
+    /// Takes in a connection, unless there are too many or it comes from where none may come. Returns its slot.
+    pub(super) fn admit(&mut self, mut stream: Stream, peer: String) -> Option<u32> {
         if self.clients.len() >= self.config.maxclients as usize {
             self.operator.traffic.count_rejected();
             // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
             let _ = stream.write(b"-ERR max number of clients reached\r\n");
-            return;
+            return None;
         }
         let is_open = self.users.is_open(self.config.requirepass.bytes());
         if is_open && self.config.refuses_other_machines() && stream.is_from_outside() {
             self.operator.traffic.count_rejected();
-            return self.deny(stream, &peer);
+            self.deny(stream, &peer);
+            return None;
         }
         let idle = Duration::from_secs(self.config.tcp_keepalive.0.0);
         if !idle.is_zero()
@@ -57,5 +58,6 @@ impl Server {
             tracing::warn!(%error, "cannot watch a connection");
             self.clients.close(slot, Closing::Now);
         }
+        Some(slot)
     }
 }

@@ -5,6 +5,7 @@ use std::io::{self, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 
 use super::handed::{Handed, Leaving};
+use super::http::Deliveries;
 use super::stream::Stream;
 use crate::acl::User;
 use crate::aof::Seq;
@@ -84,6 +85,10 @@ pub(crate) struct About {
     pub(crate) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
     /// How much that was at its beginning.
     pub(crate) executing_bytes: usize,
+    /// The replies of its EXEC have exceeded the limit, so the connection ends with the transaction.
+    pub(crate) has_lost_replies: bool,
+    /// For an HTTP session: the jobs that have yet to reach the HTTP client.
+    pub(crate) relayed: Option<Arc<Deliveries>>,
 }
 
 /// Commands between MULTI and EXEC.

@@ -10,7 +10,7 @@ use crate::command::CommandSpec;
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
 use crate::config::Configuration;
 use crate::engine::{ClientId, Effects, HandedJob, HelloNode, JobDetails, JobRow, Reply};
-use crate::resp::{Output, Value, write};
+use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
 
 /// The connections by slot. The low bits of a [`ClientId`] are the slot, the rest is a number that was not used
@@ -234,6 +234,9 @@ impl Clients {
         let Some(client) = self.get_mut((id.0 & ((1 << SLOT_BITS) - 1)) as u32) else { return };
         if client.last_command.is_some_and(CommandSpec::fetches_jobs) {
             client.handed.hand(rows, client.output.len(), now);
+            if let Some(relayed) = &client.about.relayed {
+                relayed.add(rows);
+            }
         }
     }
 
@@ -277,9 +280,14 @@ impl Clients {
 
     /// Writes a reply of the shell's own.
     pub(crate) fn reply_value(&mut self, slot: u32, value: &Value) {
+        self.reply_with(slot, |protocol, out| value.encode(protocol, out));
+    }
+
+    /// The same for a reply that is encoded straight into the output.
+    pub(crate) fn reply_with(&mut self, slot: u32, encode: impl FnOnce(Protocol, &mut Vec<u8>)) {
         if let Some(client) = self.get_mut(slot) {
             if client.replies == ReplyMode::On {
-                value.encode(client.protocol, client.output.bytes_mut());
+                encode(client.protocol, client.output.bytes_mut());
             }
             self.mark_dirty(slot);
         }

@@ -1,6 +1,6 @@
 //! From one request to its execution: who may run what, in the published order of checks.
 
-use super::client::{Closing, ReplyMode, Transaction};
+use super::client::ReplyMode;
 use super::operator::Timing;
 use super::rights::Standing;
 use super::server::Server;
@@ -8,11 +8,7 @@ use crate::admin::trace_line;
 use crate::command::{self, CommandError, CommandSpec, Flags, Runs};
 use crate::engine::{ClientId, GetJob, Input, Request, Wait};
 use crate::resp::{Value, write};
-use crate::types::{Args, Span};
-
-/// Most commands and bytes that may wait between MULTI and EXEC on one connection.
-const TRANSACTION_COMMANDS: usize = 100_000;
-const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
+use crate::types::Args;
 
 /// Whether a command may wait before it answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +39,7 @@ impl Server {
         match self.admit_command(slot, &args) {
             Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::Allowed),
             Ok(None) => {}
-            Err(NotAdmitted::Refused(error)) => self.refuse(slot, &error.text()),
+            Err(NotAdmitted::Refused(error)) => self.reject(slot, &error.text()),
             Err(NotAdmitted::Restricted(spec)) => self.execute_within_limits(slot, spec, args),
         }
         let client = self.clients.acting(slot);
@@ -62,16 +58,8 @@ impl Server {
         slot: u32,
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, NotAdmitted> {
-        let resolved = command::resolve(&self.commands, args);
+        let spec = command::resolve(&self.commands, args)?;
         let client = self.clients.acting(slot);
-        let spec = match resolved {
-            Ok(spec) => spec,
-            Err(error) => {
-                // EXEC must not run a part of what was meant.
-                client.about.transaction.iter_mut().for_each(|transaction| transaction.failed = true);
-                return Err(error.into());
-            }
-        };
         if self.operator.needs_password
             && !client.authenticated
             && !spec.is_allowed_without_auth()
@@ -86,10 +74,14 @@ impl Server {
     #[cold]
     #[inline(never)]
     fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
+        let is_queued = self.clients.acting(slot).about.transaction.is_some();
+        if is_queued && let Err(text) = self.authorize_queued(slot, spec, args.iter()) {
+            return self.reject(slot, &text);
+        }
         match self.admit_now(slot, spec, &args) {
             Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::WithinLimits),
             Ok(None) => {}
-            Err(error) => self.refuse(slot, &error.text()),
+            Err(error) => self.reject(slot, &error.text()),
         }
     }
 
@@ -123,7 +115,13 @@ impl Server {
     }
 
     /// Runs a command and keeps the books about it.
-    fn run_command(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
+    pub(super) fn run_command(
+        &mut self,
+        slot: u32,
+        spec: &'static CommandSpec,
+        args: Args<'_>,
+        waiting: Waiting,
+    ) {
         if !self.clients.monitors.is_empty() {
             self.show_monitors(slot, spec, &args);
         }
@@ -217,63 +215,6 @@ impl Server {
         self.clients.reply_value(slot, &Value::ok());
     }
 
-    pub(super) fn multi(&mut self, slot: u32) {
-        let about = &mut self.clients.acting(slot).about;
-        if about.transaction.is_some() {
-            return self.refuse(slot, &CommandError::MultiNested.text());
-        }
-        about.transaction = Some(Transaction::default());
-        self.reply_ok(slot);
-    }
-
-    pub(super) fn discard(&mut self, slot: u32) {
-        match self.clients.acting(slot).about.transaction.take() {
-            Some(_) => self.reply_ok(slot),
-            None => self.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
-        }
-    }
-
-    /// WATCH: nothing can change, so outside MULTI it has nothing to do.
-    pub(super) fn watch(&mut self, slot: u32) {
-        match self.clients.acting(slot).about.transaction {
-            Some(_) => self.refuse(slot, &CommandError::WatchInsideMulti.text()),
-            None => self.reply_ok(slot),
-        }
-    }
-
-    /// EXEC: runs what was kept, one after the other. GETJOB takes what there is instead of waiting. ADDJOB waits for
-    /// its copies, as nobody else may tell whether they exist; other clients are served meanwhile.
-    pub(super) fn exec(&mut self, slot: u32) {
-        let client = self.clients.acting(slot);
-        let transaction = match client.about.transaction.take() {
-            None => return self.refuse(slot, &CommandError::ExecWithoutMulti.text()),
-            Some(transaction) if transaction.failed => {
-                return self.refuse(slot, &CommandError::ExecAborted.text());
-            }
-            Some(transaction) => transaction,
-        };
-        if client.replies == ReplyMode::On {
-            write::array(client.output.bytes_mut(), transaction.commands.len());
-        }
-        client.about.executing_bytes = transaction.bytes;
-        client.about.executing = transaction.commands.into();
-        self.clients.mark_dirty(slot);
-        self.go_on_executing(slot);
-    }
-
-    /// Runs what is left of an EXEC, until a command waits: ADDJOB for its copies. False if something is left.
-    pub(super) fn go_on_executing(&mut self, slot: u32) -> bool {
-        loop {
-            let client = self.clients.acting(slot);
-            if client.blocked || client.closing != Closing::No {
-                return client.about.executing.is_empty();
-            }
-            let Some((spec, mut command)) = client.about.executing.pop_front() else { return true };
-            let spans: Vec<Span> = (0..command.len() as u32).map(Span::Large).collect();
-            self.run_command(slot, spec, Args::new(&spans, &[], &mut command), Waiting::Forbidden);
-        }
-    }
-
     /// Shows the command to everybody who watches (MONITOR), before it runs.
     fn show_monitors(&mut self, slot: u32, spec: &CommandSpec, args: &Args<'_>) {
         self.audit(slot, spec, args);
@@ -293,24 +234,6 @@ impl Server {
                 self.clients.mark_dirty(monitor);
             }
         }
-    }
-}
-
-impl Transaction {
-    /// Keeps a command for EXEC.
-    fn keep(&mut self, spec: &'static CommandSpec, args: &Args<'_>) -> Result<(), CommandError> {
-        if spec.flags.has(Flags::NO_MULTI) {
-            self.failed = true;
-            return Err(CommandError::NotInsideMulti(spec.name));
-        }
-        self.bytes += args.iter().map(|arg| arg.len() + size_of::<Vec<u8>>()).sum::<usize>();
-        if self.commands.len() >= TRANSACTION_COMMANDS || self.bytes > TRANSACTION_BYTES {
-            self.failed = true;
-            self.commands = Vec::new();
-            return Err(CommandError::TransactionTooLarge);
-        }
-        self.commands.push((spec, args.to_vecs()));
-        Ok(())
     }
 }
 

@@ -86,22 +86,31 @@ impl Server {
         if self.clients.held() <= budget {
             return;
         }
+        // Spare capacity is no reason to close a connection.
+        for slot in self.clients.slots() {
+            self.clients.acting(slot).output.bytes_mut().shrink_to_fit();
+            self.clients.count_held(slot);
+        }
         let all = self.clients.iter().filter(|(_, client)| client.counted > 0);
         let mut holders: Vec<(bool, Reverse<usize>, u32)> =
             all.map(|(slot, client)| (!self.is_stranger(slot), Reverse(client.counted), slot)).collect();
         holders.sort_unstable();
-        for (_, Reverse(bytes), slot) in holders {
+        for (_, _, slot) in holders {
             if self.clients.held() <= budget {
                 return;
             }
-            if let Some(unsaid) = self.guard.log.due(Said::ClientMemory, self.now) {
-                let peer = &self.clients.acting(slot).about.peer;
-                tracing::warn!(
-                    %peer, bytes, limit = budget, unsaid,
-                    "Client closed: all connections together hold more than maxmemory-clients, and this one most"
-                );
-            }
+            self.log_eviction(slot);
             self.close_now(slot);
+        }
+    }
+
+    pub(super) fn log_eviction(&mut self, slot: u32) {
+        if let Some(unsaid) = self.guard.log.due(Said::ClientMemory, self.now) {
+            let client = self.clients.acting(slot);
+            tracing::warn!(
+                peer = %client.about.peer, bytes = client.held_bytes(), limit = self.guard.budget, unsaid,
+                "Client closed: all connections together hold more than maxmemory-clients, and this one most"
+            );
         }
     }
 

@@ -40,6 +40,7 @@ mod spill;
 mod stream;
 mod tls;
 mod tokens;
+mod transaction;
 mod users;
 
 use std::fmt;

@@ -44,9 +44,13 @@ impl Server {
         };
         let mut lost = client.handed.lost(leaving, self.now);
         for unread in client.output.failed_bodies() {
-            lost.extract_if(.., |job| job.id == unread.job()).for_each(|job| self.postpone_unread(&job));
+            for job in lost.extract_if(.., |job| job.id == unread.job()) {
+                client.about.relayed.iter().for_each(|relayed| relayed.remove(&job));
+                self.postpone_unread(&job);
+            }
         }
-        if !lost.is_empty() {
+        // The jobs of an HTTP session return when both threads have dropped their list.
+        if !lost.is_empty() && client.about.relayed.is_none() {
             tracing::debug!(peer = client.about.peer, jobs = lost.len(), "Jobs did not reach their worker");
             self.step(Input::NotReached { jobs: &lost }, u32::MAX);
         }

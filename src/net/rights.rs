@@ -52,20 +52,19 @@ impl Server {
             return Ok(Standing::Unrestricted);
         }
         let may = user.may_send(spec, args);
-        if may.is_err()
-            && let Some(transaction) = &mut self.clients.acting(slot).about.transaction
-        {
-            // EXEC must not run a part of what was meant.
-            transaction.failed = true;
-        }
         may.map(|()| Standing::Restricted).map_err(|denied| self.deny_request(slot, &user, denied))
+    }
+
+    /// Whether the requests of a client are checked against its user's queues.
+    pub(super) fn is_restricted(&mut self, slot: u32) -> bool {
+        self.operator.needs_password && !self.clients.acting(slot).authenticated
     }
 
     /// Hands a request to the engine if it asks for no more than the user's queues.
     #[cold]
     #[inline(never)]
     pub(super) fn ask_within_limits(&mut self, slot: u32, request: Request<'_>, waiting: Waiting) {
-        let is_restricted = self.operator.needs_password && !self.clients.acting(slot).authenticated;
+        let is_restricted = self.is_restricted(slot);
         let mut room = Vec::new();
         let request =
             match if is_restricted { self.within_limits(slot, request, &mut room) } else { Ok(request) } {
@@ -97,17 +96,9 @@ impl Server {
                 self.lookups.forget(&id);
             }
         });
-        self.judge(&user, &request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
+        self.authorize(slot, &request)?;
         if user.has_all_queues() {
             return Ok(request);
-        }
-        let mut has_long_name = false;
-        acl::needs(&request, &mut |need| {
-            has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
-        });
-        if has_long_name && !matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_))
-        {
-            return Err(NAME_IS_TOO_LONG.into());
         }
         let is_own = |name: &[u8]| user.may(Need::Queue(name, Right::Both), |_| None).is_ok();
         if !self.engine.policies().is_within_share(&request, is_own) {
@@ -124,6 +115,22 @@ impl Server {
         }
         let is_unknown = |id: &JobId| self.lookups.queue_of(id, &self.engine).is_none();
         sight::without_unknown_jobs(request, is_unknown, room).map_err(|why| refusal_text(why).into_owned())
+    }
+
+    /// Whether the user of a client may make a request. A denial is logged.
+    pub(super) fn authorize(&mut self, slot: u32, request: &Request<'_>) -> Result<(), Vec<u8>> {
+        let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
+        self.judge(&user, request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
+        let mut has_long_name = false;
+        acl::needs(request, &mut |need| {
+            has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
+        });
+        let only_removes = matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_));
+        if has_long_name && !only_removes && !user.has_all_queues() {
+            Err(NAME_IS_TOO_LONG.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Why a command with a token fails for a job that no node has. The engine would forward the command unchecked.

@@ -19,7 +19,7 @@ use super::certificates::Certificates;
 use super::client::Closing;
 use super::clients::Clients;
 use super::clock::{Clock, MAX_SLEEP};
-use super::guard::Guard;
+use super::guard::{Guard, client_budget};
 use super::http::Mailbox;
 use super::lateness::Lateness;
 use super::listener::Listener;
@@ -153,7 +153,7 @@ impl Server {
             clock: parts.clock,
             now,
             engine: parts.engine,
-            effects: Effects::appending_policies(),
+            effects: Effects::appending_policies().with_reply_limit(client_budget(&parts.config)),
             clients: Clients::default(),
             bus,
             commands: parts.commands,

@@ -191,10 +191,8 @@ fn a_tenant_reaches_its_own_queues_by_every_way_and_no_other_by_any() {
     }
     // Nor inside a transaction.
     tenant.run("MULTI");
-    tenant.run("QLEN theirs");
-    tenant.run("QLEN mine.a");
-    let Value::Array(replies) = tenant.run("EXEC") else { panic!("EXEC answers a list") };
-    assert!(is_denied(&replies[0]) && matches!(replies[1], Value::Int(_)), "{replies:?}");
+    assert!(is_denied(&tenant.run("QLEN theirs")));
+    assert!(text(&tenant.run("EXEC")).starts_with("EXECABORT "));
     assert_eq!(operator.run("QLEN theirs"), Value::Int(1), "nothing has happened to the job");
     assert!(matches!(operator.run("ACL LOG"), Value::Array(entries) if !entries.is_empty()));
 }

@@ -509,6 +509,9 @@ fn a_full_disk_refuses_new_jobs_and_is_waited_for() {
         connected && Connection::open(port).run("PING") == Value::status("PONG")
     });
     let (mut operator, mut producer) = (server.connect(), server.connect());
+    let mut queued_early = server.connect();
+    queued_early.run("MULTI");
+    queued_early.run("ADDJOB q early 0");
     let body = "x".repeat(5000);
     let mut confirmed = Vec::new();
     loop {
@@ -525,6 +528,12 @@ fn a_full_disk_refuses_new_jobs_and_is_waited_for() {
     let mut worker = server.connect();
     assert_eq!(worker.run("PING"), error(full));
     assert_eq!(worker.run("ADDJOB q more 0"), error(full));
+    let replies = ["MULTI", "GETJOB FROM q", "ADDJOB q more 0", "EXEC"].map(|line| text(&worker.run(line)));
+    assert_eq!(replies[2..], [full, "EXECABORT Transaction discarded because of previous errors."]);
+    assert_eq!(
+        text(&queued_early.run("EXEC")),
+        format!("EXECABORT Transaction discarded because of: {full}")
+    );
     assert_eq!(worker.run("QLEN q"), Value::Int(confirmed.len() as i64 + 1), "reading goes on");
     let taken = ids(&worker.run("GETJOB FROM q"));
     assert_eq!(taken, confirmed[..1], "a worker can go on");

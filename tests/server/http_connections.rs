@@ -9,7 +9,7 @@ use disque::resp::Value;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::http::{Answer, Http, answer};
-use crate::tools::{alone, bodies, info_number, wait_blocked, wait_until};
+use crate::tools::{alone, bodies, info_number, text, wait_blocked, wait_until};
 
 /// A keep-alive connection.
 struct Client(BufReader<TcpStream>);
@@ -235,4 +235,65 @@ fn jobs_return_unless_their_whole_response_was_written() {
     // This passes through the mailbox behind any jobs that are returned.
     http.get("/health/live");
     assert_eq!(operator.run("QLEN q"), Value::Int(JOBS - 1));
+}
+
+#[test]
+fn at_most_once_jobs_of_an_unfinished_pipeline_return_to_their_queue() {
+    let http = start(&[]);
+    let mut operator = http.server.connect();
+    operator.run("ADDJOB q x 0 RETRY 0");
+    let mut client = Client::open(&http);
+    client.post("/pipeline", r#"[["GETJOB","FROM","q"],["GETJOB","FROM","empty"]]"#);
+    wait_blocked(&mut operator, 1);
+    drop(client);
+    wait_until("the job is back", || operator.run("QLEN q") == Value::Int(1));
+    assert_eq!(http.get("/getjob/withcounters/from/q").json()["result"][0][6], 0, "no delivery has counted");
+}
+
+#[test]
+fn at_most_once_jobs_return_if_the_client_leaves_without_reading() {
+    let http = start(&[]);
+    let mut operator = http.server.connect();
+    // More than the client's socket buffer holds, and less than the server's.
+    operator.run(&format!("ADDJOB q {} 0 RETRY 0", "x".repeat(1 << 20)));
+    for (path, body) in [("/", r#"["GETJOB","FROM","q"]"#), ("/multi-exec", r#"[["GETJOB","FROM","q"]]"#)] {
+        let mut client = Client::open(&http);
+        client.post(path, body);
+        client.0.fill_buf().expect("the response begins");
+        drop(client);
+        wait_until("the job is back", || operator.run("QLEN q") == Value::Int(1));
+    }
+    assert_eq!(http.get("/getjob/from/q").code, 200);
+    http.get("/health/live");
+    assert_eq!(operator.run("QLEN q"), Value::Int(0), "a delivered job stays delivered");
+}
+
+#[test]
+fn a_client_that_has_left_behind_many_requests_gets_no_job() {
+    let http = start(&[]);
+    let mut operator = http.server.connect();
+    let mut client = Client::open(&http);
+    client.start("/getjob/from/q");
+    wait_blocked(&mut operator, 1);
+    client.send(&"GET /ping HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n".repeat(500));
+    drop(client);
+    http.get("/health/live");
+    operator.run("ADDJOB q x 0 RETRY 0");
+    wait_until("the job waits", || operator.run("QLEN q") == Value::Int(1));
+}
+
+#[test]
+fn a_client_that_leaves_does_not_end_the_lease_of_the_next_worker() {
+    let http = start(&[]);
+    let mut operator = http.server.connect();
+    let job = text(&operator.run("ADDJOB q x 0 RETRY 3000"));
+    operator.run("ADDJOB witness x 0 RETRY 3000");
+    let mut client = Client::open(&http);
+    client.post("/pipeline", r#"[["GETJOB","COUNT",2,"FROM","q","witness"],["GETJOB","FROM","empty"]]"#);
+    wait_blocked(&mut operator, 1);
+    operator.run(&format!("NACK {job}"));
+    assert_eq!(bodies(&operator.run("GETJOB FROM q")), ["x"]);
+    drop(client);
+    wait_until("its other job is back", || operator.run("QLEN witness") == Value::Int(1));
+    assert_eq!(operator.run("QLEN q"), Value::Int(0));
 }

@@ -14,6 +14,7 @@ mod acl;
 mod acl_categories;
 mod acl_cluster;
 mod acl_http;
+mod amplification;
 mod aof;
 mod aof_files;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -70,5 +71,6 @@ mod tenant_guides;
 mod tenants;
 mod text_files;
 mod tls;
+mod transactions;
 mod unique;
 mod user_text;

@@ -57,7 +57,7 @@ pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Ou
             list.iter().for_each(|schedule| details::schedule(schedule).encode(protocol, bytes));
         }
         Reply::Schedule(schedule) => details::schedule(schedule).encode(protocol, bytes),
-        Reply::Ends(jobs) => ends(jobs).encode(protocol, bytes),
+        Reply::Ends(jobs) => ends(jobs, protocol, bytes),
         Reply::Pause(state) => write::status(bytes, state.word().as_bytes()),
         Reply::Words(rows) => {
             write::array(bytes, rows.len());
@@ -148,23 +148,24 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
 }
 
 /// WAITJOB: for each job its ID, `done`, `open` or `unknown`, why it ended, and its result.
-fn ends(jobs: &[(JobId, JobEnd)]) -> Value {
-    let row = |(id, end): &(JobId, JobEnd)| {
-        let word = match end {
-            JobEnd::Ended(_) => "done",
-            JobEnd::Open => "open",
-            JobEnd::Unknown => "unknown",
+fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
+    write::array(out, jobs.len());
+    for (id, end) in jobs {
+        let (word, outcome) = match end {
+            JobEnd::Ended(outcome) => ("done", Some(outcome)),
+            JobEnd::Open => ("open", None),
+            JobEnd::Unknown => ("unknown", None),
         };
-        let told = |tag| match end {
-            JobEnd::Ended(extras) => {
-                extras.get(tag).map_or(Value::NullBulk, |value| Value::Bulk(value.to_vec()))
+        write::array(out, 4);
+        job_id(id, out);
+        write::bulk(out, word.as_bytes());
+        for tag in [ENDED, RESULT] {
+            match outcome.and_then(|outcome| outcome.get(tag)) {
+                Some(value) => write::bulk(out, value),
+                None => write::null(out, protocol),
             }
-            JobEnd::Open | JobEnd::Unknown => Value::NullBulk,
-        };
-        let head = [Value::Bulk(id.text().to_vec()), Value::Bulk(word.into())];
-        Value::Array(head.into_iter().chain([told(ENDED), told(RESULT)]).collect())
-    };
-    Value::Array(jobs.iter().map(row).collect())
+        }
+    }
 }
 
 /// A job ID as a status: one piece of fixed length, appended at once.

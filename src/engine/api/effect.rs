@@ -1,5 +1,6 @@
 //! What the engine wants done.
 
+mod limit;
 mod spilled;
 
 use std::borrow::Cow;
@@ -189,6 +190,7 @@ pub struct Effects {
     /// Error texts that say more than their refusals, by position in the list.
     explanations: Vec<(usize, String)>,
     appends_policies: bool,
+    reply_size: limit::ReplySize,
     /// `None` unless the step needs reads.
     spilled: Option<Box<spilled::SpilledBodies>>,
 }
@@ -460,6 +462,7 @@ impl Effects {
     }
 
     pub(crate) fn reply(&mut self, client: ClientId, reply: Reply) {
+        self.reply_size.reset();
         self.list.push(Effect::Reply { client, reply });
     }
 
@@ -481,6 +484,7 @@ impl Effects {
         (nacks, additional_deliveries): (u16, u16),
         extras: &Extras<'_>,
     ) {
+        self.reply_size.add_row(queue, body.len());
         let queue = self.add_bytes(queue);
         let body = self.add_body(&id, body);
         let extras = self.add_bytes(extras.bytes());

@@ -220,7 +220,7 @@ impl Delivery {
             let before = wanted;
             for queue in queues {
                 if wanted > 0 && self.hand_out(store, *queue, wanted, lease, out) {
-                    wanted -= 1;
+                    wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
                 }
             }
             if wanted == 0 || wanted == before {

@@ -257,7 +257,7 @@ impl Delivery {
             position = Some((age, queue));
             if self.hand_out(store, queue, wanted, wait.lease, out) {
                 served.push(queue);
-                wanted -= 1;
+                wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
             } else {
                 held.push(queue);
             }

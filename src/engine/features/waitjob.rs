@@ -14,6 +14,7 @@ use crate::engine::api::request::WaitJob;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
+use crate::types::extras::KEPT;
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The delay between two polls for jobs that this node does not hold.
@@ -29,6 +30,8 @@ const LONGEST_PAUSE: Millis = Millis(10_000);
 const SUBSCRIPTION: Millis = Millis(15_000);
 /// What a job that a client waits for counts against the memory limit.
 const JOB_BYTES: usize = 2 * (size_of::<(JobId, JobEnd)>() + size_of::<(JobId, ClientId)>());
+/// What a job takes in the reply beside its outcome.
+const ROW_BYTES: usize = size_of::<(JobId, JobEnd)>();
 
 /// What the other nodes have said about an open job.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +48,9 @@ struct Wait {
     ids: Vec<JobId>,
     /// The jobs that have not ended.
     open: BTreeMap<JobId, Answers>,
-    ended: BTreeMap<JobId, Extras<'static>>,
+    /// The jobs whose outcomes are in [`Results`], and the size of those.
+    ended: BTreeSet<JobId>,
+    ended_bytes: usize,
     /// One end is enough.
     any: bool,
     poll_at: UnixMillis,
@@ -60,23 +65,32 @@ struct Wait {
 }
 
 impl Wait {
-    fn is_over(&self) -> bool {
-        self.open.is_empty() || (self.any && !self.ended.is_empty())
+    /// A wait whose reply has become too large is over too.
+    fn is_over(&self, out: &Effects) -> bool {
+        self.open.is_empty() || (self.any && !self.ended.is_empty()) || self.ended_bytes > out.reply_limit()
     }
 
-    fn end_of(&self, id: &JobId) -> JobEnd {
-        match self.ended.get(id) {
-            Some(outcome) => JobEnd::Ended(outcome.clone()),
-            None if self.open.contains_key(id) => JobEnd::Open,
-            None => JobEnd::Unknown,
+    fn note_end(&mut self, store: &mut Store, results: &mut Results, id: JobId) {
+        let Some(outcome) = outcome_of(store, id) else { return };
+        self.open.remove(&id);
+        if self.ended.insert(id) {
+            self.ended_bytes += outcome.bytes().len();
+            results.entry(id).or_default().1 += 1;
         }
+        let kept = &mut results.get_mut(&id).expect("every ended job has an entry").0;
+        store.memory.waiters = store.memory.waiters + outcome.bytes().len() - kept.bytes().len();
+        *kept = outcome;
     }
 }
+
+/// The outcomes that clients have yet to be told, each with the number of those clients. The store may drop them meanwhile.
+type Results = BTreeMap<JobId, (Extras<'static>, usize)>;
 
 /// All clients that wait for the end of jobs.
 #[derive(Debug, Default)]
 pub(crate) struct EndWaits {
     by_client: BTreeMap<ClientId, Wait>,
+    results: Results,
     polls: BTreeSet<(UnixMillis, ClientId)>,
     /// The jobs of this node that other nodes have asked about: who is told of the end, and until when.
     subscriptions: BTreeMap<JobId, (NodeSet, UnixMillis)>,
@@ -112,7 +126,8 @@ impl EndWaits {
         let wait = Wait {
             ids,
             open,
-            ended: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            ended_bytes: 0,
             any: request.any,
             poll_at: now,
             polls: 0,
@@ -142,15 +157,12 @@ impl EndWaits {
         }
         let asks_holders = wait.polled_at >= wait.asks_holders_at;
         let rest = (wait.polled_to.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let (mut polled, mut closed) = (0, Vec::new());
+        let (mut polled, mut ended, mut closed) = (0, Vec::new(), Vec::new());
         for (id, answers) in wait.open.range_mut(rest).take(most) {
             (polled, wait.polled_to) = (polled + 1, Some(*id));
             match end_of(store, *id) {
                 JobEnd::Open => {}
-                JobEnd::Ended(outcome) => {
-                    wait.ended.insert(*id, outcome);
-                    closed.push(*id);
-                }
+                JobEnd::Ended(_) => ended.push(*id),
                 JobEnd::Unknown if store.nodes.is_alone() || answers.unanswered >= MOST_UNANSWERED => {
                     closed.push(*id)
                 }
@@ -162,6 +174,7 @@ impl EndWaits {
                 }
             }
         }
+        ended.into_iter().for_each(|id| wait.note_end(store, &mut self.results, id));
         closed.iter().for_each(|id| _ = wait.open.remove(id));
         if polled < most {
             (wait.poll_at, wait.polled_to) = (store.rt.now + POLLS.delay(wait.polls), None);
@@ -175,7 +188,7 @@ impl EndWaits {
         }
         store.rt.work_by(wait.poll_at);
         self.polls.insert((wait.poll_at, client));
-        if wait.is_over() {
+        if wait.is_over(out) {
             self.answer_wait(store, client, out);
         }
         polled
@@ -213,15 +226,14 @@ impl EndWaits {
 
     /// A job that clients wait for has its outcome.
     pub(crate) fn job_has_ended(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
-        let JobEnd::Ended(outcome) = end_of(store, id) else { return };
+        let JobEnd::Ended(_) = end_of(store, id) else { return };
         for node in self.unsubscribe(store, id).intersection(store.nodes.members()).iter() {
             outcome::ask_end(store, node, id, out);
         }
         for client in store.outcomes.watchers_of(id).collect::<Vec<_>>() {
             let Some(wait) = self.by_client.get_mut(&client) else { continue };
-            wait.open.remove(&id);
-            wait.ended.insert(id, outcome.clone());
-            if wait.is_over() {
+            wait.note_end(store, &mut self.results, id);
+            if wait.is_over(out) {
                 self.answer_wait(store, client, out);
             }
         }
@@ -238,28 +250,45 @@ impl EndWaits {
 
     /// Replies with what is known of the client's jobs.
     pub(crate) fn answer_wait(&mut self, store: &mut Store, client: ClientId, out: &mut Effects) {
-        let Some(wait) = self.take_wait(store, client) else { return };
+        let Some(wait) = self.by_client.get_mut(&client) else { return };
         // Jobs that have ended in this step may not have been reported yet.
-        let end_of = |id: &JobId| match (wait.end_of(id), end_of(store, *id)) {
-            (JobEnd::Open, ended @ JobEnd::Ended(_)) | (ended, _) => ended,
+        for id in wait.open.keys().copied().collect::<Vec<_>>() {
+            wait.note_end(store, &mut self.results, id);
+        }
+        let outcome = |id: &JobId| wait.ended.contains(id).then(|| &self.results[id].0);
+        let end = |id: &JobId| match outcome(id) {
+            Some(outcome) => JobEnd::Ended(outcome.clone()),
+            None if wait.open.contains_key(id) => JobEnd::Open,
+            None => JobEnd::Unknown,
         };
-        out.reply(client, Reply::Ends(wait.ids.iter().map(|id| (*id, end_of(id))).collect()));
+        // A job may be named many times.
+        let sizes =
+            wait.ids.iter().map(|id| ROW_BYTES + outcome(id).map_or(0, |outcome| outcome.bytes().len()));
+        let reply = match wait.ended_bytes <= out.reply_limit() && out.fits_reply(sizes) {
+            true => Reply::Ends(wait.ids.iter().map(|id| (*id, end(id))).collect()),
+            false => out.reply_too_large(),
+        };
+        out.reply(client, reply);
+        self.drop_wait(store, client);
     }
 
-    /// The client has disconnected.
+    /// The client is answered, or has disconnected.
     pub(crate) fn drop_wait(&mut self, store: &mut Store, client: ClientId) {
-        self.take_wait(store, client);
-    }
-
-    fn take_wait(&mut self, store: &mut Store, client: ClientId) -> Option<Wait> {
-        let wait = self.by_client.remove(&client)?;
+        let Some(wait) = self.by_client.remove(&client) else { return };
         self.polls.remove(&(wait.poll_at, client));
         store.rt.blocked.remove(client);
         store.memory.waiters -= wait.ids.len() * JOB_BYTES;
         for id in &wait.ids {
             store.outcomes.unwatch(*id, client);
         }
-        Some(wait)
+        for id in &wait.ended {
+            let (outcome, clients) = self.results.get_mut(id).expect("every ended job has an entry");
+            *clients -= 1;
+            if *clients == 0 {
+                store.memory.waiters -= outcome.bytes().len();
+                self.results.remove(id);
+            }
+        }
     }
 
     /// Polls for the clients whose time has come, and drops old subscriptions.
@@ -275,6 +304,12 @@ impl EndWaits {
             polled += self.poll_for_ends(store, client, JOBS_PER_STEP, out).max(1);
         }
     }
+}
+
+/// The outcome of a job without its retained body, which WAITJOB does not return.
+fn outcome_of(store: &Store, id: JobId) -> Option<Extras<'static>> {
+    let JobEnd::Ended(outcome) = end_of(store, id) else { return None };
+    Some(outcome.without(KEPT).to_static())
 }
 
 /// What this node knows about the end of a job.

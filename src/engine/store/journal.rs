@@ -90,6 +90,13 @@ impl Store {
         self.journal.lasting
     }
 
+    /// Whether one step cannot log so many bytes: its records stay in memory until they are written.
+    pub(crate) fn exceeds_log_limit(&self, bytes: usize) -> bool {
+        const MIN_LIMIT: u64 = 256 << 20;
+        let max = self.rt.settings.maxmemory;
+        self.journal.on && max > 0 && bytes as u64 > max.max(MIN_LIMIT)
+    }
+
     /// Makes the replies of the step at hand wait for all records so far. A reply may confirm something that an earlier step
     /// did, and whose record is not safe yet.
     #[inline]

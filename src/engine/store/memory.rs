@@ -264,7 +264,8 @@ impl Store {
         }
         match request {
             Request::AckJob { ids, result: Some(result) } => {
-                self.refuses_results(ids.iter().count() * result.len())
+                let bytes = ids.iter().count() * result.len();
+                self.refuses_results(bytes) || self.exceeds_log_limit(bytes)
             }
             Request::Fenced(fenced) => {
                 matches!(fenced.act, FencedAct::Ack { result: Some(result) } if self.refuses_results(result.len()))

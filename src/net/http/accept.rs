@@ -136,6 +136,12 @@ pub(super) async fn run(listener: TcpListener, app: Rc<App>) {
 /// Keep-alive probes end the long polls of clients whose machine has vanished.
 fn configure(stream: &TcpStream, keepalive: Duration) {
     let mut result = stream.set_nodelay(true);
+    // Jobs count as delivered once their response is written, so the system must not take megabytes that it cannot send.
+    #[cfg(target_os = "linux")]
+    {
+        const MAX_UNSENT: u32 = 16 * 1024;
+        result = result.and(SockRef::from(stream).set_tcp_notsent_lowat(MAX_UNSENT));
+    }
     if !keepalive.is_zero() {
         result =
             result.and(SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(keepalive)));

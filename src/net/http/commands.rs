@@ -1,24 +1,26 @@
 //! Commands over HTTP, in the format of Upstash's REST API: a JSON array at `/`, an array of them at `/pipeline` or
 //! `/multi-exec`, or one command as a path.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::task::Poll;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 
+use super::budget::Buffer;
 use super::caller::Caller;
 use super::connection::Connection;
+use super::replies::{Encoding, Replies};
 use super::request::{Method, Request};
 use super::response::Response;
-use super::session::{self, Deliveries, Failure, OnClose, Session};
+use super::session::{self, Failure, OnClose, Session};
 use super::{App, Settings, access};
 use crate::acl::Form;
 use crate::command;
-use crate::resp::{Reply, encode_request};
+use crate::resp::{Reply, encode_request, write};
+use crate::types::limits::MAX_ARGS;
 
 /// The most commands in one request.
 const MAX_COMMANDS: usize = 10_000;
@@ -30,7 +32,20 @@ const ENCODING_HEADER: &str = "upstash-encoding";
 const REFUSED: [&str; 9] =
     ["monitor", "quit", "reset", "auth", "multi", "exec", "discard", "watch", "unwatch"];
 
-type Command = Vec<Vec<u8>>;
+const USAGE: &str = "ERR the body is a command as a list, such as [\"ADDJOB\",\"emails\",\"hello\",\"0\"]; \
+                     for /pipeline and /multi-exec a list of such lists";
+
+type Word<'a> = Cow<'a, [u8]>;
+
+/// The commands of a request. Each is encoded as soon as it is parsed, because a list of words takes many times their size.
+#[derive(Default)]
+struct Commands {
+    encoded: Vec<u8>,
+    count: usize,
+    fetches_jobs: bool,
+    /// The request's method may not carry one of them.
+    is_unsafe: bool,
+}
 
 /// Where a request has its commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,97 +99,82 @@ pub(super) async fn respond(request: &Request, connection: &Connection, app: &Ap
         Ok(commands) => commands,
         Err(why) => return Some(error(400, &why)),
     };
-    if !commands.iter().all(|words| may_carry(request.method, words)) {
+    if commands.is_unsafe {
         return Some(error(405, "ERR send this command by GET or POST").with("allow", "GET, POST"));
     }
     let kept = connection.session.take().filter(|kept| kept.is_usable_by(&caller, settings.client_timeout));
     let mut session = match kept {
         Some(session) => session,
-        None => match Session::open(&caller, &app.event_loop).await {
+        None => match Session::open(&caller, app).await {
             Ok(session) => session,
             Err((code, why)) => return Some(error(code, &why)),
         },
     };
     let replies = match Format::of(request) {
-        Format::Transaction => run_transaction(&mut session, &commands).await,
-        _ => Ok(run_pipeline(&mut session, &commands, connection).await),
+        Format::Transaction => run_transaction(&mut session, &commands, app).await,
+        _ => {
+            let on_close = if commands.fetches_jobs { OnClose::WithdrawNow } else { OnClose::WithdrawSoon };
+            session.run(&commands.encoded, commands.count, on_close(&connection.socket), app).await
+        }
     };
-    connection.session.set(Some(session));
-    let replies = match replies {
-        Ok(replies) => replies,
+    let has_left = poll_fn(|context| Poll::Ready(connection.socket.poll_closed(context).is_ready()));
+    // After a failure the session is dropped, which ends its transaction and returns its jobs.
+    let response = match replies.and_then(|replies| results(request, replies)) {
+        Ok(response) => response,
+        Err(failure) if failure == session::closed() && has_left.await => return None,
         Err((code, why)) => return Some(error(code, &why)),
     };
-    let fetched = commands.iter().zip(&replies).filter(|(words, _)| fetches_jobs(words));
-    let jobs = Deliveries::of(fetched.map(|(_, reply)| reply), &app.event_loop);
-    let is_complete = replies.len() == commands.len();
-    let has_left = poll_fn(|context| Poll::Ready(connection.socket.poll_closed(context).is_ready()));
-    if (jobs.is_some() || !is_complete) && has_left.await {
-        return None;
-    }
-    if !is_complete {
-        let (code, why) = session::closed();
-        return Some(error(code, &why));
-    }
-    Some(results(request, &replies).with_jobs(jobs))
+    let jobs = session.deliveries.take();
+    connection.session.set(Some(session));
+    if jobs.is_some() && has_left.await { None } else { Some(response.with_jobs(jobs)) }
 }
 
-fn fetches_jobs(words: &Command) -> bool {
-    words[0].eq_ignore_ascii_case(b"getjob")
-}
-
-fn encode(commands: &[Command]) -> Vec<u8> {
-    commands.iter().map(|words| encode_request(words)).collect::<Vec<_>>().concat()
-}
-
-async fn run_pipeline(session: &mut Session, commands: &[Command], connection: &Connection) -> Vec<Reply> {
-    let on_close =
-        if commands.iter().any(fetches_jobs) { OnClose::WithdrawNow } else { OnClose::WithdrawSoon };
-    session.run(&encode(commands), commands.len(), on_close(&connection.socket)).await
-}
-
-/// Runs the commands between MULTI and EXEC. If one of them is refused when it is queued, none runs.
-async fn run_transaction(session: &mut Session, commands: &[Command]) -> Result<Vec<Reply>, Failure> {
+/// Runs the commands between MULTI and EXEC, and returns the reply to EXEC. If one is refused when it is queued, none runs.
+async fn run_transaction(session: &mut Session, commands: &Commands, app: &App) -> Result<Buffer, Failure> {
     let refusal = |text: &[u8]| (400, String::from_utf8_lossy(text).into_owned());
     // MULTI goes first and alone: if it is refused, the commands would run one by one.
-    match session.run(&encode_request(&["MULTI"]), 1, OnClose::Finish).await.first() {
-        Some(Reply::Error(text)) => return Err(refusal(text)),
-        Some(_) => {}
-        None => return Err(session::closed()),
+    if let Reply::Error(text) = session.ask(&["MULTI"], app).await? {
+        return Err(refusal(&text));
     }
-    let mut replies = session.run(&encode(commands), commands.len(), OnClose::Finish).await;
-    if !replies.iter().any(Reply::is_error) {
-        replies = session.run(&encode_request(&["EXEC"]), 1, OnClose::Finish).await;
+    let queued = session.run(&commands.encoded, commands.count, OnClose::Finish, app).await?;
+    let mut replies = Replies(queued.as_ref());
+    if let Some((_, text)) = std::iter::from_fn(|| replies.line()).find(|(kind, _)| *kind == b'-') {
+        return Err(refusal(text));
     }
-    let failure = match replies.into_iter().find(|reply| matches!(reply, Reply::Error(_) | Reply::Array(_))) {
-        Some(Reply::Array(results)) => return Ok(results),
-        Some(Reply::Error(text)) => refusal(&text),
-        _ => session::closed(),
-    };
-    // The session may still be inside MULTI.
-    session.shut_down();
-    Err(failure)
+    let reply = session.run(&encode_request(&["EXEC"]), 1, OnClose::Finish, app).await?;
+    match Replies(reply.as_ref()).error() {
+        Some(text) => Err(refusal(text)),
+        None => Ok(reply),
+    }
 }
 
-fn results(request: &Request, replies: &[Reply]) -> Response {
+/// Replaces the replies in the buffer by their JSON.
+fn results(request: &Request, mut buffer: Buffer) -> Result<Response, Failure> {
     let in_base64 = request.header(ENCODING_HEADER).is_some_and(|name| name.eq_ignore_ascii_case(b"base64"));
-    let result = |reply: &Reply| match reply {
-        Reply::Error(text) => json!({ "error": String::from_utf8_lossy(text) }),
-        reply => Value::Object([("result".to_owned(), value(reply, in_base64))].into_iter().collect()),
-    };
-    match (Format::of(request), replies) {
-        (Format::Path | Format::Single, [reply]) => {
-            Response::json(&result(reply)).with_code(if reply.is_error() { 400 } else { 200 })
+    let encoding = if in_base64 { Encoding::Base64 } else { Encoding::Text };
+    let encoded = buffer.take();
+    let mut replies = Replies(&encoded);
+    let (code, written) = match Format::of(request) {
+        Format::Path | Format::Single => {
+            (if replies.error().is_some() { 400 } else { 200 }, replies.write_result(encoding, &mut buffer))
         }
-        _ => Response::json(&replies.iter().map(result).collect()),
-    }
+        Format::Pipeline => (200, replies.write_list(encoding, &mut buffer)),
+        Format::Transaction => {
+            // The header of the array.
+            replies.line();
+            (200, replies.write_list(encoding, &mut buffer))
+        }
+    };
+    written.map_err(|_| session::too_large())?;
+    Ok(Response::new(code, "application/json", buffer.into_bytes()))
 }
 
 /// Proxies and link checkers send HEAD and OPTIONS on their own, so these must change nothing.
-fn may_carry(method: Method, words: &Command) -> bool {
+fn may_carry(method: Method, words: &[Word<'_>]) -> bool {
     match method {
         Method::Get | Method::Post | Method::Update => true,
         Method::Head | Method::Other => command::lookup(&words[0])
-            .is_some_and(|spec| Form::of_request(spec, words.iter().map(Vec::as_slice)).is_in("read")),
+            .is_some_and(|spec| Form::of_request(spec, words.iter().map(AsRef::as_ref)).is_in("read")),
     }
 }
 
@@ -182,45 +182,70 @@ fn error(code: u16, why: &str) -> Response {
     Response::json(&json!({ "error": why })).with_code(code)
 }
 
-fn parse(request: &Request) -> Result<Vec<Command>, String> {
-    const USAGE: &str = "ERR the body is a command as a list, such as [\"ADDJOB\",\"emails\",\"hello\",\"0\"]; \
-                         for /pipeline and /multi-exec a list of such lists";
-    let format = Format::of(request);
-    let commands: Vec<Command> = if format == Format::Path {
-        let body = (!request.body.is_empty()).then(|| request.body.clone());
-        vec![request.path_words().into_iter().chain(body).chain(request.query_words()).collect()]
-    } else {
-        if request.query_words().next().is_some() {
-            return Err("ERR a command in the body takes no query; put all arguments into the list".into());
-        }
-        let text = request.json_text()?;
-        let lists: Result<Vec<Vec<&RawValue>>, _> = match format {
-            Format::Single => serde_json::from_slice(&text).map(|list| vec![list]),
-            _ => serde_json::from_slice(&text),
-        };
-        let words = |list: Vec<&RawValue>| list.into_iter().map(word).collect::<Option<Command>>();
-        let explain = |error: serde_json::Error| match error.is_data() {
-            true => USAGE.to_owned(),
-            false => format!("ERR the body is not valid JSON: {error}"),
-        };
-        lists.map_err(explain)?.into_iter().map(words).collect::<Option<_>>().ok_or(USAGE)?
+fn parse(request: &Request) -> Result<Commands, String> {
+    let (format, mut commands) = (Format::of(request), Commands::default());
+    if format == Format::Path {
+        let path = request.path_words().into_iter().map(Word::from);
+        let body = (!request.body.is_empty()).then(|| Word::from(&request.body));
+        let words: Vec<Word<'_>> = path.chain(body).chain(request.query_words().map(Word::from)).collect();
+        return commands.push(request.method, &words).map(|()| commands);
+    }
+    if request.query_words().next().is_some() {
+        return Err("ERR a command in the body takes no query; put all arguments into the list".into());
+    }
+    let text = request.json_text()?;
+    let body: &RawValue = serde_json::from_slice(&text).map_err(|error| syntax_error(&text, error))?;
+    let mut push = |list: &RawValue| {
+        let words: Option<Vec<Word<'_>>> = elements(list).take(MAX_ARGS + 1).map(word).collect();
+        commands.push(request.method, &words.ok_or(USAGE)?)
     };
-    if commands.is_empty() || commands.iter().any(Vec::is_empty) {
-        return Err(USAGE.into());
-    }
-    if commands.len() > MAX_COMMANDS {
-        return Err("ERR a request has at most 10000 commands; send the others with another one".into());
-    }
-    if commands.iter().any(needs_connection) {
-        return Err(
-            "ERR this command is about the connection, and over HTTP there is none; use the port for clients"
-                .into(),
-        );
-    }
-    Ok(commands)
+    if format == Format::Single { push(body) } else { elements(body).try_for_each(push) }?;
+    if commands.count == 0 { Err(USAGE.into()) } else { Ok(commands) }
 }
 
-fn needs_connection(words: &Command) -> bool {
+impl Commands {
+    fn push(&mut self, method: Method, words: &[Word<'_>]) -> Result<(), String> {
+        let name = words.first().ok_or(USAGE)?;
+        if words.len() > MAX_ARGS {
+            return Err(format!("ERR a command has at most {MAX_ARGS} arguments"));
+        }
+        if self.count == MAX_COMMANDS {
+            return Err("ERR a request has at most 10000 commands; send the others with another one".into());
+        }
+        if needs_connection(words) {
+            return Err(
+                "ERR this command is about the connection, and over HTTP there is none; use the port for clients"
+                    .into(),
+            );
+        }
+        self.count += 1;
+        self.fetches_jobs |= name.eq_ignore_ascii_case(b"getjob");
+        self.is_unsafe |= !may_carry(method, words);
+        write::array(&mut self.encoded, words.len());
+        words.iter().for_each(|word| write::bulk(&mut self.encoded, word));
+        Ok(())
+    }
+}
+
+/// The full parser explains mistakes better, such as a trailing comma, but its tree is affordable only for a small body.
+fn syntax_error(text: &[u8], error: serde_json::Error) -> String {
+    const MAX_PARSED: usize = 64 * 1024;
+    let better = (text.len() <= MAX_PARSED).then(|| serde_json::from_slice::<serde_json::Value>(text).err());
+    format!("ERR the body is not valid JSON: {}", better.flatten().unwrap_or(error))
+}
+
+/// The elements of a JSON array, parsed one at a time. Other values have none.
+fn elements(list: &RawValue) -> impl Iterator<Item = &RawValue> {
+    let mut rest = list.get().strip_prefix('[');
+    std::iter::from_fn(move || {
+        let mut values = serde_json::Deserializer::from_str(rest?).into_iter();
+        let element = values.next()?.ok()?;
+        rest = rest?[values.byte_offset()..].trim_start().strip_prefix(',');
+        Some(element)
+    })
+}
+
+fn needs_connection(words: &[Word<'_>]) -> bool {
     let is = |at: usize, word: &str| {
         words.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()))
     };
@@ -230,35 +255,11 @@ fn needs_connection(words: &Command) -> bool {
 }
 
 /// A string, number or boolean as an argument. A number keeps its digits, however many there are.
-fn word(value: &RawValue) -> Option<Vec<u8>> {
+fn word(value: &RawValue) -> Option<Word<'_>> {
     match value.get().as_bytes() {
-        [b'"', ..] => serde_json::from_str::<String>(value.get()).ok().map(String::into_bytes),
+        [b'"', ..] => serde_json::from_str::<String>(value.get()).ok().map(|text| text.into_bytes().into()),
         b"null" | [b'[' | b'{', ..] => None,
-        literal => Some(literal.to_vec()),
-    }
-}
-
-fn value(reply: &Reply, in_base64: bool) -> Value {
-    let text = |bytes: &[u8]| match in_base64 {
-        true => STANDARD.encode(bytes),
-        false => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    let list = |list: &[Reply]| list.iter().map(|reply| value(reply, in_base64)).collect();
-    match reply {
-        // Clients do not decode this one.
-        Reply::Status(bytes) if bytes == b"OK" => "OK".into(),
-        Reply::Status(bytes) | Reply::Text(bytes) | Reply::Verbatim(bytes) | Reply::BigNumber(bytes) => {
-            text(bytes).into()
-        }
-        Reply::Error(bytes) => String::from_utf8_lossy(bytes).into(),
-        Reply::Integer(number) => (*number).into(),
-        Reply::Nil | Reply::NilArray => Value::Null,
-        Reply::Boolean(truth) => (*truth).into(),
-        Reply::Double(number) => (*number).into(),
-        Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => Value::Array(list(items)),
-        Reply::Map(pairs) => Value::Array(
-            pairs.iter().flat_map(|(name, what)| [name, what]).map(|reply| value(reply, in_base64)).collect(),
-        ),
+        literal => Some(literal.into()),
     }
 }
 
@@ -267,24 +268,25 @@ mod tests {
     use super::super::request::tests::parsed;
     use super::*;
 
-    fn read(path: &str, body: &str) -> Result<Vec<Command>, String> {
+    fn read(path: &str, body: &str) -> Result<Vec<u8>, String> {
         let mut request = parsed(&format!("POST {path} HTTP/1.1\r\nHost: h\r\n\r\n"));
         request.body = body.as_bytes().to_vec();
-        parse(&request)
-    }
-
-    fn said(words: &[&str]) -> Command {
-        words.iter().map(|word| word.as_bytes().to_vec()).collect()
+        parse(&request).map(|commands| commands.encoded)
     }
 
     #[test]
     fn commands_come_as_lists_or_as_a_path() {
-        let add = said(&["ADDJOB", "emails", "a b/c", "0"]);
-        assert_eq!(read("/", r#"["ADDJOB","emails","a b/c",0]"#), Ok(vec![add.clone()]));
-        assert_eq!(read("/ADDJOB/emails/a%20b%2Fc/0", ""), Ok(vec![add.clone()]));
+        let add = encode_request(&["ADDJOB", "emails", "a b/c", "0"]);
+        assert_eq!(read("/", r#"["ADDJOB","emails","a b/c",0]"#), Ok(add.clone()));
+        assert_eq!(read("/ADDJOB/emails/a%20b%2Fc/0", ""), Ok(add.clone()));
         assert_eq!(
             read("/pipeline", r#"[["ADDJOB","emails","a b/c","0"],["PING"]]"#),
-            Ok(vec![add, said(&["PING"])])
+            Ok([add, encode_request(&["PING"])].concat())
+        );
+        let spaced = read("/pipeline", " [ [ \"a,]\" ,1e3\n, true,-0] ,[2] ] ");
+        assert_eq!(
+            spaced,
+            Ok([encode_request(&["a,]", "1e3", "true", "-0"]), encode_request(&["2"])].concat())
         );
         for (path, body) in [
             ("/", ""),
@@ -305,14 +307,6 @@ mod tests {
             assert!(read("/", body).is_err_and(|why| why.contains("about the connection")), "{body}");
         }
         assert!(read("/", r#"["HELLO"]"#).is_ok() && read("/", r#"["CLIENT","LIST"]"#).is_ok());
-    }
-
-    #[test]
-    fn bytes_that_are_no_text_come_as_base64_if_that_is_asked_for() {
-        let reply = Reply::Array(vec![Reply::Text(b"\xff".to_vec()), Reply::Integer(3), Reply::Nil]);
-        assert_eq!(value(&reply, true), json!(["/w==", 3, null]));
-        assert_eq!(value(&reply, false), json!(["\u{fffd}", 3, null]));
-        assert_eq!(value(&Reply::Status(b"OK".to_vec()), true), json!("OK"));
     }
 
     #[test]

@@ -21,9 +21,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::accept::Slot;
 use super::request::Request;
 use super::response::Response;
-use super::session::{Deliveries, Session};
+use super::session::Session;
 use super::socket::{Io, READ_TIMEOUT, Socket};
-use super::{commands, health, routes};
+use super::{Deliveries, commands, health, routes};
 
 const MAX_HEAD_BYTES: usize = 8 * 1024;
 const MAX_HEADERS: usize = 64;

@@ -12,11 +12,11 @@ use super::reports::{self, Report};
 use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
-use super::session::{self, OnClose, Session};
+use super::session::Session;
 use super::{App, access, json, policy, schedules};
 use crate::engine::JobStates;
 use crate::net::server::Server;
-use crate::resp::{Reply, encode_request};
+use crate::resp::Reply;
 use crate::types::quoting::shell_words;
 use crate::types::{EndReason, JobId, JobSearch, QueueFigures};
 
@@ -237,12 +237,11 @@ async fn act(
     let command = shell_words(&words);
     tracing::info!(command, peer = %caller.peer, "the dashboard runs a command");
     let failed = |(code, why)| Response::text(code, why);
-    let mut session = Session::open(caller, &app.event_loop).await.map_err(failed)?;
-    let replies = timeout(ACTION_TIMEOUT, session.run(&encode_request(&words), 1, OnClose::Finish)).await;
-    let mut replies =
-        replies.map_err(|_| Response::unavailable("it takes longer than a minute, and goes on\n"))?;
+    let mut session = Session::open(caller, app).await.map_err(failed)?;
+    let reply = timeout(ACTION_TIMEOUT, session.ask(&words, app)).await;
+    let reply = reply.map_err(|_| Response::unavailable("it takes longer than a minute, and goes on\n"))?;
     app.queue_cache.invalidate().await;
-    match replies.pop().ok_or_else(|| failed(session::closed()))? {
+    match reply.map_err(failed)? {
         Reply::Error(text) => {
             let code = if text.starts_with(b"NOPERM ") { 403 } else { 400 };
             Err(Response::text(code, String::from_utf8_lossy(&text)))

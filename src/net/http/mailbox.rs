@@ -44,14 +44,14 @@ impl From<Unavailable> for Response {
 }
 
 /// Counts calls.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Progress {
     sent: AtomicU64,
     finished: AtomicU64,
 }
 
 /// The sending end.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct EventLoop {
     calls: Sender<Call>,
     waker: Arc<Waker>,
@@ -60,10 +60,18 @@ pub(super) struct EventLoop {
 
 impl EventLoop {
     /// Runs `call` on the event loop without waiting for it.
-    pub(super) fn post(&self, call: impl FnOnce(&mut Server) + Send + 'static) -> Result<(), Unavailable> {
+    fn post(&self, call: impl FnOnce(&mut Server) + Send + 'static) -> Result<(), Unavailable> {
         if self.progress.sent.load(Ordering::Relaxed) - self.finished() >= MAX_QUEUED {
             return Err(Unavailable::Stalled);
         }
+        self.post_always(call)
+    }
+
+    /// The same for a call that must not be dropped, however many are waiting.
+    pub(super) fn post_always(
+        &self,
+        call: impl FnOnce(&mut Server) + Send + 'static,
+    ) -> Result<(), Unavailable> {
         self.progress.sent.fetch_add(1, Ordering::Relaxed);
         self.calls.send(Box::new(call)).map_err(|_| Unavailable::Stalled)?;
         self.waker.wake().map_err(|_| Unavailable::Stalled)

@@ -11,17 +11,20 @@
 
 mod accept;
 mod access;
+mod budget;
 mod caller;
 mod cluster;
 mod commands;
 mod connection;
 mod dashboard;
+mod deliveries;
 mod gather;
 mod health;
 mod history;
 mod json;
 mod mailbox;
 mod policy;
+mod replies;
 mod reports;
 mod request;
 mod response;
@@ -50,6 +53,7 @@ use super::listener::{self, ListenError, Place};
 use crate::acl::Users;
 use crate::config::Configuration;
 use caller::Authenticator;
+pub(crate) use deliveries::Deliveries;
 use mailbox::EventLoop;
 pub(crate) use mailbox::Mailbox;
 pub(super) use socket::HttpTls;
@@ -78,6 +82,8 @@ struct Settings {
     metrics_queues: usize,
     /// How many requests may run commands at the same time.
     max_commands: usize,
+    /// What the replies to commands may take together.
+    reply_memory: usize,
     /// `timeout` and `tcp-keepalive`; zero is off.
     client_timeout: Duration,
     tcp_keepalive: Duration,
@@ -94,6 +100,7 @@ impl Settings {
             commands: config.http_commands,
             metrics_queues: config.http_metrics_queues as usize,
             max_commands: accept::reserve_descriptors(config.maxclients),
+            reply_memory: budget::limit(super::guard::client_budget(config)),
             client_timeout: Duration::from_secs(config.timeout.0),
             tcp_keepalive: Duration::from_secs(config.tcp_keepalive.0.0),
         })
@@ -105,6 +112,7 @@ struct App {
     shared: Arc<Shared>,
     event_loop: EventLoop,
     connections: accept::Connections,
+    budget: budget::Budget,
     queue_cache: cluster::QueueCache,
     history: RefCell<history::History>,
     dashboard_scans: Semaphore,
@@ -114,6 +122,10 @@ struct App {
 impl App {
     fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.shared.settings.read())
+    }
+
+    fn reply_buffer(&self) -> budget::Buffer {
+        self.budget.buffer(self.settings().reply_memory)
     }
 
     fn count_response(&self, code: u16) {
@@ -162,6 +174,7 @@ fn run(runtime: &Runtime, listeners: Vec<TcpListener>, shared: Arc<Shared>, even
         shared,
         event_loop,
         connections: accept::Connections::default(),
+        budget: budget::Budget::default(),
         queue_cache: cluster::QueueCache::default(),
         history: RefCell::default(),
         dashboard_scans: Semaphore::new(DASHBOARD_SCANS),

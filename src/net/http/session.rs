@@ -3,10 +3,11 @@
 //! Permissions, limits, statistics and MONITOR therefore work as they do for every other client.
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, Write as _};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::unix::net;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,26 +15,32 @@ use socket2::SockRef;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout};
 
+use super::budget::Buffer;
 use super::caller::Caller;
-use super::mailbox::EventLoop;
+use super::replies::Scanner;
 use super::socket::Socket;
-use crate::engine::{ClientId, Input, Request};
+use super::{App, Deliveries};
 use crate::net::server::Server;
 use crate::net::stream::Stream;
 use crate::resp::{Reply, decode_reply, encode_request};
-use crate::types::{Args, Span};
 
 /// How long commands may go without progress after the client has closed its side, before they are withdrawn.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(200);
 /// A session that is this close to the client `timeout` is not reused, because the event loop may be about to close it.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
-const READ_SIZE: usize = 4096;
+const READ_SIZE: usize = 64 * 1024;
 
 /// A status code and an error text.
 pub(super) type Failure = (u16, String);
 
 pub(super) fn closed() -> Failure {
     (503, "ERR the server has closed the connection; its log says why".to_owned())
+}
+
+pub(super) fn too_large() -> Failure {
+    let text = "ERR commands have run, but their replies exceed the memory for HTTP responses (maxmemory-clients); \
+                ask for less at once";
+    (507, text.to_owned())
 }
 
 /// What happens to running commands when the HTTP client closes its side.
@@ -60,25 +67,28 @@ pub(super) struct Session {
     password: Option<Vec<u8>>,
     last_used: Instant,
     is_shut_down: bool,
+    /// The jobs that the event loop has handed to the session, until a response takes them.
+    pub(super) deliveries: Arc<Deliveries>,
 }
 
 impl Session {
     /// Connects to the event loop and logs in as the caller.
-    pub(super) async fn open(caller: &Caller, event_loop: &EventLoop) -> Result<Session, Failure> {
+    pub(super) async fn open(caller: &Caller, app: &App) -> Result<Session, Failure> {
         let peer = caller.peer.to_string();
-        let stream = event_loop.call(|server| server.admit_session(peer)).await;
+        let deliveries = Arc::new(Deliveries::new(&app.event_loop));
+        let relayed = Arc::clone(&deliveries);
+        let stream = app.event_loop.call(|server| server.admit_session(peer, relayed)).await;
         let stream =
             stream.map_err(|_| (503, "ERR the event loop has not answered for 2 seconds".to_owned()))?;
         let stream = stream.and_then(UnixStream::from_std).map_err(|error| (503, format!("ERR {error}")))?;
         let (user, password) = (caller.user.name().to_vec(), caller.password.clone());
-        let mut session = Session { stream, user, password, last_used: Instant::now(), is_shut_down: false };
+        let mut session =
+            Session { stream, user, password, last_used: Instant::now(), is_shut_down: false, deliveries };
         let Some(password) = &caller.password else { return Ok(session) };
-        let login = encode_request(&[b"AUTH", caller.user.name(), password]);
-        match session.run(&login, 1, OnClose::Finish).await.first() {
+        match session.ask(&[b"AUTH", caller.user.name(), password], app).await? {
             // Otherwise the commands would run as the default user.
-            Some(Reply::Error(text)) => Err((403, String::from_utf8_lossy(text).into_owned())),
-            Some(_) => Ok(session),
-            None => Err(closed()),
+            Reply::Error(text) => Err((403, String::from_utf8_lossy(&text).into_owned())),
+            _ => Ok(session),
         }
     }
 
@@ -94,15 +104,27 @@ impl Session {
         is_same_user && !self.is_shut_down && !is_expiring && is_open()
     }
 
-    /// Sends `count` encoded commands and returns their replies. There are fewer if the event loop closes the session.
-    pub(super) async fn run(&mut self, mut unsent: &[u8], count: usize, on_close: OnClose<'_>) -> Vec<Reply> {
-        let (mut replies, mut input) = (Vec::new(), ReplyBuffer::default());
+    /// Runs one command with a small reply.
+    pub(super) async fn ask(&mut self, words: &[impl AsRef<[u8]>], app: &App) -> Result<Reply, Failure> {
+        let reply = self.run(&encode_request(words), 1, OnClose::Finish, app).await?;
+        decode_reply(reply.as_ref()).ok().flatten().map(|(reply, _)| reply).ok_or_else(closed)
+    }
+
+    /// Sends `count` encoded commands and returns their encoded replies. After a failure, the session must be dropped.
+    pub(super) async fn run(
+        &mut self,
+        mut unsent: &[u8],
+        count: usize,
+        on_close: OnClose<'_>,
+        app: &App,
+    ) -> Result<Buffer, Failure> {
+        let (mut replies, mut scanner) = (app.reply_buffer(), Scanner::default());
         let mut watched = match on_close {
             OnClose::Finish => None,
             OnClose::WithdrawSoon(client) | OnClose::WithdrawNow(client) => Some(client),
         };
         let mut has_left = false;
-        while replies.len() < count {
+        while scanner.count(replies.as_ref()) < count {
             if has_left && unsent.is_empty() && matches!(on_close, OnClose::WithdrawNow(_)) {
                 self.shut_down();
             }
@@ -117,18 +139,20 @@ impl Session {
                     // Replies may still be waiting to be read.
                     Err(_) => unsent = &[],
                 },
-                Some(Event::Readable) => {
-                    input.bytes.reserve(READ_SIZE);
-                    match self.stream.try_read_buf(&mut input.bytes) {
-                        Ok(1..) if input.take_replies(&mut replies).is_some() => {}
-                        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                        _ => break,
-                    }
-                }
+                Some(Event::Readable) => self.read(&mut replies)?,
             }
         }
         self.last_used = Instant::now();
-        replies
+        Ok(replies)
+    }
+
+    fn read(&self, replies: &mut Buffer) -> Result<(), Failure> {
+        let mut bytes = Vec::with_capacity(READ_SIZE);
+        match self.stream.try_read_buf(&mut bytes) {
+            Ok(1..) => replies.write_all(&bytes).map_err(|_| too_large()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            _ => Err(closed()),
+        }
     }
 
     async fn next_event(&self, wants_write: bool, client: Option<&Socket>) -> Event {
@@ -146,7 +170,7 @@ impl Session {
     }
 
     /// The event loop then withdraws a blocked command and closes the session. Replies that it has sent can still be read.
-    pub(super) fn shut_down(&mut self) {
+    fn shut_down(&mut self) {
         if !std::mem::replace(&mut self.is_shut_down, true) {
             let _ = SockRef::from(&self.stream).shutdown(Shutdown::Write);
         }
@@ -155,127 +179,13 @@ impl Session {
 
 impl Server {
     /// Registers one end of a socket pair as a client, and returns the other end.
-    fn admit_session(&mut self, peer: String) -> io::Result<net::UnixStream> {
+    fn admit_session(&mut self, peer: String, deliveries: Arc<Deliveries>) -> io::Result<net::UnixStream> {
         let (ours, theirs) = net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         theirs.set_nonblocking(true)?;
-        let before = self.clients.len();
-        self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer);
-        if self.clients.len() > before {
-            Ok(theirs)
-        } else {
-            Err(io::Error::other("max number of clients reached"))
-        }
-    }
-}
-
-/// Finds the ends of RESP2 replies incrementally, so that each reply is decoded once however many reads it takes.
-#[derive(Default)]
-struct ReplyBuffer {
-    bytes: Vec<u8>,
-    /// Where the next value begins. This lies beyond `bytes` while a bulk string is incomplete.
-    scanned: usize,
-    /// How many array elements of the current reply have not begun yet.
-    missing: usize,
-}
-
-impl ReplyBuffer {
-    /// Moves all complete replies to `replies`. `None` if the bytes are not RESP2.
-    fn take_replies(&mut self, replies: &mut Vec<Reply>) -> Option<()> {
-        let mut start = 0;
-        while let Some(rest) = self.bytes.get(self.scanned..) {
-            if self.missing == 0 && self.scanned > start {
-                replies.push(decode_reply(&self.bytes[start..self.scanned]).ok()??.0);
-                start = self.scanned;
-            }
-            let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") else { break };
-            let len = || std::str::from_utf8(&rest[1..end]).ok()?.parse::<usize>().ok();
-            self.missing = self.missing.saturating_sub(1);
-            self.scanned += end + 2;
-            // A null has the length -1, and nothing follows it.
-            match rest[0] {
-                b'*' => self.missing += len().unwrap_or(0),
-                b'$' => self.scanned += len().map_or(0, |len| len + 2),
-                _ => {}
-            }
-        }
-        self.bytes.drain(..start);
-        self.scanned -= start;
-        Some(())
-    }
-}
-
-/// Jobs on their way to an HTTP client. They return to their queues when this is dropped unconfirmed.
-pub(super) struct Deliveries {
-    ids: Vec<Vec<u8>>,
-    event_loop: EventLoop,
-}
-
-impl Deliveries {
-    /// The jobs in these replies to GETJOB, if there are any.
-    pub(super) fn of<'a>(
-        replies: impl Iterator<Item = &'a Reply>,
-        event_loop: &EventLoop,
-    ) -> Option<Deliveries> {
-        let jobs = replies.flat_map(|reply| reply.elements().unwrap_or_default());
-        let ids: Vec<_> = jobs.filter_map(|job| Some(job.elements()?.get(1)?.bytes()?.to_vec())).collect();
-        (!ids.is_empty()).then(|| Deliveries { ids, event_loop: event_loop.clone() })
-    }
-
-    pub(super) fn confirm(mut self) {
-        self.ids.clear();
-    }
-}
-
-impl Drop for Deliveries {
-    fn drop(&mut self) {
-        let mut ids = std::mem::take(&mut self.ids);
-        if ids.is_empty() {
-            return;
-        }
-        // This bypasses the session, since workers may not run ENQUEUE. If it fails, the jobs return after their retry time.
-        let _ = self.event_loop.post(move |server| {
-            let spans: Vec<Span> = (0..ids.len() as u32).map(Span::Large).collect();
-            let request = Request::Enqueue { ids: Args::new(&spans, &[], &mut ids).list_from(0) };
-            server.step(Input::Request { client: ClientId::NOBODY, request }, u32::MAX);
-        });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn replies_are_the_same_however_the_bytes_are_split() {
-        let wire = b"+OK\r\n*3\r\n*2\r\n$6\r\n*9\r\n$1\r\n$-1\r\n*0\r\n:7\r\n*-1\r\n$0\r\n\r\n-ERR no\r\n";
-        let inner = Reply::Array(vec![Reply::Text(b"*9\r\n$1".to_vec()), Reply::Nil]);
-        let expected = [
-            Reply::Status(b"OK".to_vec()),
-            Reply::Array(vec![inner, Reply::Array(Vec::new()), Reply::Integer(7)]),
-            Reply::NilArray,
-            Reply::Text(Vec::new()),
-            Reply::Error(b"ERR no".to_vec()),
-        ];
-        for size in 1..=wire.len() {
-            let (mut buffer, mut replies) = (ReplyBuffer::default(), Vec::new());
-            for chunk in wire.chunks(size) {
-                buffer.bytes.extend_from_slice(chunk);
-                assert_eq!(buffer.take_replies(&mut replies), Some(()));
-            }
-            assert_eq!(replies, expected, "chunks of {size}");
-            assert!(buffer.bytes.is_empty());
-        }
-    }
-
-    #[test]
-    fn scanning_resumes_where_it_stopped() {
-        let mut buffer = ReplyBuffer { bytes: b"*1000\r\n".to_vec(), ..ReplyBuffer::default() };
-        for _ in 0..999 {
-            buffer.bytes.extend_from_slice(b"$1\r\nx\r\n");
-            buffer.take_replies(&mut Vec::new());
-            assert_eq!(buffer.scanned, buffer.bytes.len());
-        }
-        assert_eq!(buffer.missing, 1);
+        let slot = self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer);
+        let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
+        self.clients.acting(slot).about.relayed = Some(deliveries);
+        Ok(theirs)
     }
 }

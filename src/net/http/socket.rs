@@ -5,19 +5,20 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
-use super::session::Deliveries;
+use super::Deliveries;
 
 /// How long a request's head may take to arrive, including the idle time before it.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -34,8 +35,21 @@ pub(in crate::net) struct HttpTls {
     pub(in crate::net) needs_certificate: bool,
 }
 
-trait Transport: AsyncRead + AsyncWrite + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Unpin> Transport for T {}
+trait Transport: AsyncRead + AsyncWrite + Unpin {
+    fn tcp(&self) -> &TcpStream;
+}
+
+impl Transport for TcpStream {
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Transport for TlsStream<TcpStream> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -123,7 +137,12 @@ impl Socket {
                 _ => return Poll::Ready(()),
             }
         }
-        Poll::Pending
+        // The end lies behind more requests than are buffered, but the system reports it all the same.
+        let transport = self.transport.borrow();
+        match ready!(pin!(transport.tcp().ready(Interest::READABLE)).poll(context)) {
+            Ok(readiness) if !readiness.is_read_closed() => Poll::Pending,
+            _ => Poll::Ready(()),
+        }
     }
 }
 

@@ -88,6 +88,7 @@ impl Server {
         self.operator.changed.insert(parameter);
         self.operator.configure(&self.config);
         self.guard.budget = client_budget(&self.config);
+        self.effects.set_reply_limit(self.guard.budget);
         if parameter == Setting::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }

@@ -9,7 +9,7 @@ mod facts;
 
 use super::client::Closing;
 use super::server::{Ending, Server};
-use crate::command::{CommandError, ShellCommand, command_reply};
+use crate::command::{CommandError, ShellCommand, command_reply, write_command_info};
 use crate::resp::Value;
 use crate::types::Args;
 
@@ -62,6 +62,11 @@ impl Server {
 
     fn command(&mut self, slot: u32, args: &Args<'_>) {
         let protocol = self.clients.acting(slot).protocol;
+        if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"info")) {
+            return self
+                .clients
+                .reply_with(slot, |protocol, out| write_command_info(&self.commands, args, protocol, out));
+        }
         match command_reply(&self.commands, args, protocol) {
             Ok(answer) => self.reply(slot, answer),
             Err(error) => self.refuse(slot, &error.text()),

@@ -30,13 +30,7 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
         }
         QConf::Del { queue, fields } => delete(store, queue, &fields, out),
         QConf::Get { queue, fields } => {
-            let fields = if fields.is_empty() { PolicyField::ALL } else { &fields };
-            let found = store.queues.policies.explain(queue, fields);
-            let rows = fields.iter().zip(found);
-            Reply::Words(
-                rows.map(|(field, (value, source))| vec![field.name().into(), value, source.text()])
-                    .collect(),
-            )
+            get(store, queue, if fields.is_empty() { PolicyField::ALL } else { &fields }, out)
         }
         QConf::List => {
             let rows = store.queues.policies.rows();
@@ -49,6 +43,27 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             Reply::Words(rows.collect())
         }
     }
+}
+
+/// QCONF GET. A field may be named many times, and its source may be a long name.
+fn get(store: &Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
+    /// The vectors of a row.
+    const ROW_BYTES: usize = 4 * size_of::<Vec<u8>>();
+    let mut distinct = Vec::new();
+    let mut place_of = |field: &PolicyField| {
+        distinct.iter().position(|known| known == field).unwrap_or_else(|| {
+            distinct.push(*field);
+            distinct.len() - 1
+        })
+    };
+    let places: Vec<usize> = fields.iter().map(&mut place_of).collect();
+    let found = distinct.iter().zip(store.queues.policies.explain(queue, &distinct));
+    let rows: Vec<Vec<Vec<u8>>> =
+        found.map(|(field, (value, source))| vec![field.name().into(), value, source.text()]).collect();
+    if !out.fits_reply(places.iter().map(|at| ROW_BYTES + rows[*at].iter().map(Vec::len).sum::<usize>())) {
+        return out.reply_too_large();
+    }
+    Reply::Words(places.iter().map(|at| rows[*at].clone()).collect())
 }
 
 /// QCONF DEL: how many values this node had.

@@ -3,6 +3,7 @@
 //! The cursor is a slot number. Slots do not move, so whatever lives throughout an iteration is returned exactly
 //! once; a cursor from nowhere at worst skips some.
 
+use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
@@ -12,9 +13,12 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::Queue;
 use crate::types::UnixMillis;
+use crate::types::extras::KEPT;
 
 /// How many slots are visited for each element asked for.
 const SLOTS_PER_ELEMENT: usize = 10;
+/// The fields that every job has in `REPLY all`, and their names.
+const DETAILS_BYTES: usize = 400;
 
 /// How far one call goes.
 struct Extent {
@@ -56,7 +60,7 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan) -> Reply {
     Reply::QueueScan { cursor, queues }
 }
 
-pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>) -> Reply {
+pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>, out: &mut Effects) -> Reply {
     let extent = request.budget.extent();
     // A queue that this node has never heard of has no jobs here.
     let queue = request.queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE));
@@ -68,20 +72,25 @@ pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>) -> Reply {
     };
     let mut ids = Vec::new();
     let mut jobs = Vec::new();
+    let (mut bytes, limit) = (0, out.reply_limit());
     let mut cursor = store.jobs.scan(request.cursor, extent.slots, |_, job| {
         if admits(job) {
             match request.reply {
                 JScanReply::Id => ids.push(job.id),
-                JScanReply::All => jobs.push(store.job_details(job)),
+                JScanReply::All => {
+                    let texts = store.queues.name(job.queue).len() + store.jobs.extras(job).bytes().len();
+                    bytes += DETAILS_BYTES + texts + job.body.len();
+                    jobs.push(store.job_details(job));
+                }
             }
         }
-        ids.len() + jobs.len() < extent.elements
+        ids.len() + jobs.len() < extent.elements && bytes <= limit
     });
     // What jobs have left that are over comes after the jobs. It does not tell the queue.
     if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
         let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
         for (seen, (place, id, outcome)) in store.outcomes.from(from).enumerate() {
-            if ids.len() + jobs.len() >= extent.elements || seen >= extent.slots {
+            if ids.len() + jobs.len() >= extent.elements || seen >= extent.slots || bytes > limit {
                 cursor = OUTCOMES | place >> 2;
                 break;
             }
@@ -90,12 +99,16 @@ pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>) -> Reply {
             }
             match request.reply {
                 JScanReply::Id => ids.push(id),
-                JScanReply::All => jobs.push(store.outcome_details(id, outcome)),
+                JScanReply::All => {
+                    bytes += DETAILS_BYTES + outcome.extras.without(KEPT).bytes().len();
+                    jobs.push(store.outcome_details(id, outcome));
+                }
             }
         }
     }
     match request.reply {
         JScanReply::Id => Reply::JobScan { cursor, jobs: ids },
+        JScanReply::All if bytes > limit => out.reply_too_large(),
         JScanReply::All => Reply::JobScanAll { cursor, jobs },
     }
 }

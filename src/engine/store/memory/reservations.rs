@@ -56,6 +56,11 @@ impl Store {
         if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
             return Ok(());
         }
+        // Bound jobs share their body, but their records do not.
+        let bound_queues = extras.get(TARGETS).map_or(0, |targets| Pairs::new(targets).count());
+        if self.exceeds_log_limit(bound_queues * added.bytes as usize) {
+            return Err(Refusal::OutOfMemory);
+        }
         let body = added.bytes as usize / jobs.max(1);
         let fits = |fan_out: usize| {
             let needed = jobs * (fan_out + Job::FIXED_BYTES + inherited_bytes(extras)) + added.bytes as usize;

@@ -1,0 +1,82 @@
+//! The limit on the size of one reply.
+//!
+//! A short request can ask for the same stored bytes many times, or for more bodies than fit into memory. Commands that can
+//! add up such a reply check its size before they build it.
+
+use super::Effects;
+use crate::engine::api::reply::{Refusal, Reply};
+
+/// Socket buffers take a few megabytes, so smaller replies can be sent whatever the limit of the connections is.
+const MIN_LIMIT: u64 = 16 << 20;
+/// Rows address the buffer of a step with 32 bits.
+const MAX_LIMIT: u64 = 2 << 30;
+/// The ID and the framing of a job in a reply.
+const ROW_BYTES: usize = 64;
+
+/// The limit, and the size of the jobs that were added for the next reply.
+#[derive(Debug)]
+pub(super) struct ReplySize {
+    limit: usize,
+    rows: usize,
+    last_row: usize,
+}
+
+impl Default for ReplySize {
+    fn default() -> ReplySize {
+        ReplySize { limit: MAX_LIMIT as usize, rows: 0, last_row: 0 }
+    }
+}
+
+impl ReplySize {
+    #[inline]
+    pub(super) fn add_row(&mut self, queue: &[u8], body_len: usize) {
+        self.last_row = Effects::row_bytes(queue, body_len);
+        self.rows += self.last_row;
+    }
+
+    #[inline]
+    pub(super) fn reset(&mut self) {
+        self.rows = 0;
+    }
+}
+
+impl Effects {
+    /// `client_memory` is what all connections may hold together.
+    pub(crate) fn set_reply_limit(&mut self, client_memory: u64) {
+        self.reply_size.limit = client_memory.clamp(MIN_LIMIT, MAX_LIMIT) as usize;
+    }
+
+    pub(crate) fn with_reply_limit(mut self, client_memory: u64) -> Effects {
+        self.set_reply_limit(client_memory);
+        self
+    }
+
+    pub(crate) fn reply_limit(&self) -> usize {
+        self.reply_size.limit
+    }
+
+    /// About how many bytes a job takes in a reply.
+    #[inline]
+    pub(crate) fn row_bytes(queue: &[u8], body_len: usize) -> usize {
+        ROW_BYTES + queue.len() + body_len
+    }
+
+    /// Whether the next reply has no room for another job like its last. A sixteenth is left for the connection's other buffers.
+    #[inline]
+    pub(crate) fn is_reply_full(&self) -> bool {
+        let ReplySize { limit, rows, last_row } = self.reply_size;
+        rows + last_row > limit - limit / 16
+    }
+
+    /// Whether parts of these sizes fit into one reply.
+    pub(crate) fn fits_reply(&self, mut sizes: impl Iterator<Item = usize>) -> bool {
+        sizes.try_fold(self.reply_size.limit, usize::checked_sub).is_some()
+    }
+
+    /// The refusal that replaces a reply beyond the limit. It must be the next effect.
+    pub(crate) fn reply_too_large(&mut self) -> Reply {
+        let text = "ERR The reply would exceed maxmemory-clients; ask for less at once";
+        self.explanations.push((self.list.len(), text.to_owned()));
+        Reply::Refused(Refusal::OutOfMemory)
+    }
+}
