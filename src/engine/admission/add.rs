@@ -4,7 +4,7 @@ use super::admit::{self, Spec};
 use super::origin::Origin;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Reply;
+use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, AddJobs, Replication};
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, create};
@@ -12,6 +12,7 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::tenants::Usage;
+use crate::types::{BodyArg, Ctime};
 
 /// ADDJOB.
 pub(crate) fn add_job(
@@ -54,14 +55,21 @@ pub(crate) fn add_jobs(
     if let Err(refusal) = store.check_memory_for(&model.extras, usage) {
         return out.reply(client, Reply::Refused(refusal));
     }
+    // The jobs share the name of their queue, but their records do not.
+    if store.exceeds_log_limit(bodies.len() * model.queue.len()) {
+        return out.reply(client, Reply::Refused(Refusal::OutOfMemory));
+    }
     let batch = Some(usage);
     let draft = match admit::admit(store, replicator, Spec { batch, ..Spec::of(model) }, Origin::Client) {
         Ok(draft) => draft,
         Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
     };
     store.rt.effort.add_jobs(bodies.len());
-    let jobs: Vec<JobIndex> =
-        bodies.into_iter().map(|body| store.make(Draft { body: body.into(), ..draft.clone() })).collect();
+    let make = |(number, body): (u64, BodyArg<'_>)| {
+        let ctime = draft.ctime.map(|first| Ctime(first.0 + number));
+        store.make(Draft { body: body.into(), ctime, ..draft.clone() })
+    };
+    let jobs: Vec<JobIndex> = (0..).zip(bodies).map(make).collect();
     if create::needs_others(store, &draft) && draft.replication != Replication::Async {
         return replicator.wait_for_batch(store, client, jobs, &draft, bytes, out);
     }

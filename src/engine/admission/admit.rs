@@ -108,11 +108,12 @@ pub(crate) fn admit(
         store.queues.open(queue, store.rt.now);
     }
     let ctime = source.map(|source| derived_ctime(store, source, queue, origin));
+    let count = batch.map_or(1, |batch| batch.jobs);
     Ok(Draft {
         id,
         holders: source.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
         queue,
-        ctime: ctime.max(targets_purged_until.and_then(|until| store.ctime_after_purge(queue, until))),
+        ctime: ctime.max(targets_purged_until.and_then(|until| store.ctime_after_purge(queue, until, count))),
         reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
         extras: job.extras,

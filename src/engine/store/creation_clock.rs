@@ -43,24 +43,30 @@ impl Store {
     #[inline(never)]
     fn date_in_queue(&mut self, queue: QueueId) -> Ctime {
         let earliest = self.own_time(self.queues.name(queue));
-        self.date_from(earliest)
+        self.date_from(earliest, 1)
     }
 
-    /// The creation time of a job that must also outlive the purges of other queues, if that takes more than its own does.
-    pub(crate) fn ctime_after_purge(&mut self, queue: QueueId, purged_until: UnixMillis) -> Option<Ctime> {
-        let earliest = first_after(purged_until);
-        (earliest > Ctime::at(self.rt.now).max(self.creation.last))
-            .then(|| self.date_from(earliest.max(self.own_time(self.queues.name(queue)))))
+    /// The first of `count` consecutive creation times for jobs that must also outlive the purge of another queue, if the
+    /// shared clock is too early for that.
+    pub(crate) fn ctime_after_purge(
+        &mut self,
+        queue: QueueId,
+        until: UnixMillis,
+        count: u64,
+    ) -> Option<Ctime> {
+        let earliest = first_after(until);
+        (earliest > Ctime::at(self.rt.now).max(Ctime(self.creation.last.0 + 1)))
+            .then(|| self.date_from(earliest.max(self.own_time(self.queues.name(queue))), count))
     }
 
-    fn date_from(&mut self, earliest: Ctime) -> Ctime {
+    fn date_from(&mut self, earliest: Ctime, count: u64) -> Ctime {
         let clock = &mut self.creation;
         let ctime = Ctime(earliest.0 + clock.dated_ahead);
         if ctime < clock.last {
             return clock.last;
         }
-        clock.dated_ahead += 1;
-        clock.horizon = clock.horizon.max(Ctime(ctime.0 + 1));
+        clock.dated_ahead += count;
+        clock.horizon = clock.horizon.max(Ctime(ctime.0 + count));
         ctime
     }
 

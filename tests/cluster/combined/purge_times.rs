@@ -98,9 +98,11 @@ fn a_queue_that_is_purged_ahead_gets_the_new_jobs_of_its_topic_and_of_a_move() {
     let mut net = cluster(1);
     let until = net.now.0 + 10_000;
     let place = restart_with_purge(&mut net, 0, "q", until);
-    for command in ["QBIND t q", "ADDJOB p 1 0", "MOVE p q", "ADDJOB t 2 0", "ADDJOB t 3 0 DELAY 20"] {
+    for command in
+        ["QBIND t q", "ADDJOB p 1 0", "MOVE p q", "ADDJOBS t 0 BODIES 2 3 4 5", "ADDJOB t 6 0 DELAY 20"]
+    {
         net.must(place, command);
     }
     net.run(Millis(21_000));
-    assert_eq!(net.bodies("q"), ["1", "2", "3"]);
+    assert_eq!(net.bodies("q"), ["1", "2", "3", "4", "5", "6"]);
 }
