@@ -126,13 +126,12 @@ fn a_command_that_would_log_more_than_maxmemory_at_once_is_refused() {
         panic!()
     };
     let jobs: Vec<String> = jobs.iter().map(text).collect();
+    assert!(text(&client.run(&format!("ADDJOB topic {} 0", "x".repeat(1 << 20)))).starts_with("OOM "));
     for line in [
-        format!("ADDJOB topic {} 0", "x".repeat(1 << 20)),
         format!("ADDJOBS {} 0 BODIES{}", "n".repeat(100_000), " x".repeat(3000)),
         format!("ACKJOB {} RESULT {}", jobs.join(" "), "r".repeat(65_000)),
     ] {
-        let reply = client.run(&line);
-        assert!(matches!(&reply, Value::Error(text) if text.starts_with(b"OOM ")), "{line:.20}");
+        assert!(text(&client.run(&line)).starts_with("OOM The AOF records"), "{line:.20}");
     }
     assert_eq!(client.run("QLEN q"), Value::Int(5000));
     assert_peak_below(&server, 80);

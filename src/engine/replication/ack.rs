@@ -34,6 +34,9 @@ impl Replicator {
         result: Option<&[u8]>,
         out: &mut Effects,
     ) -> Reply {
+        if result.is_some_and(|result| store.exceeds_log_limit(ids.len() * result.len())) {
+            return out.records_too_large();
+        }
         let mut count = 0;
         // Also of what was done before: that may not be safe yet.
         store.hold_replies(Hold::Policy);

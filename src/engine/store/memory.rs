@@ -264,8 +264,7 @@ impl Store {
         }
         match request {
             Request::AckJob { ids, result: Some(result) } => {
-                let bytes = ids.iter().count() * result.len();
-                self.refuses_results(bytes) || self.exceeds_log_limit(bytes)
+                self.refuses_results(ids.iter().count() * result.len())
             }
             Request::Fenced(fenced) => {
                 matches!(fenced.act, FencedAct::Ack { result: Some(result) } if self.refuses_results(result.len()))

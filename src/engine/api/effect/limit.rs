@@ -75,7 +75,15 @@ impl Effects {
 
     /// The refusal that replaces a reply beyond the limit. It must be the next effect.
     pub(crate) fn reply_too_large(&mut self) -> Reply {
-        let text = "ERR The reply would exceed maxmemory-clients; ask for less at once";
+        self.too_large("ERR The reply would exceed maxmemory-clients; ask for less at once")
+    }
+
+    /// The same for a command whose records would not fit into memory.
+    pub(crate) fn records_too_large(&mut self) -> Reply {
+        self.too_large("OOM The AOF records of this command would exceed maxmemory; send fewer jobs at once")
+    }
+
+    fn too_large(&mut self, text: &str) -> Reply {
         self.explanations.push((self.list.len(), text.to_owned()));
         Reply::Refused(Refusal::OutOfMemory)
     }
