@@ -192,3 +192,17 @@ fn a_key_gets_any_number_of_jobs_in_one_millisecond() {
     let jobs: BTreeSet<String> = (0..10).map(|_| net.add_job(0, "ADDJOB q x 0 DEDUP k REPLACE")).collect();
     assert_eq!((jobs.len(), net.jobs()), (10, 1));
 }
+
+#[test]
+fn cancelling_by_key_says_that_the_job_may_be_on_a_node_that_is_down() {
+    let mut net = Net::cluster(3);
+    net.add_job(0, "ADDJOB q x 0 DEDUP lone REPLICATE 1");
+    net.add_job(0, "ADDJOB q x 0 DEDUP replicated");
+    assert_eq!(net.say(1, "CANCEL KEY q none"), ":0");
+    net.kill(0);
+    assert_eq!(
+        net.say(1, "CANCEL KEY q lone"),
+        "-PARTIAL 0 jobs handled, but 1 node did not answer; repeat the command later"
+    );
+    assert_eq!(net.say(1, "CANCEL KEY q replicated"), ":1");
+}

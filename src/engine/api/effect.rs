@@ -12,7 +12,7 @@ use super::input::{ClientId, LinkId, PeerLinkId};
 use super::reply::{Refusal, Reply};
 use crate::aof::Record;
 use crate::bus::{Features, Message, NodesConf, Notice, Sibling};
-use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
+use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis, counted};
 
 /// One thing to do. Effects stand in one list, and their order is part of the promise.
 #[derive(Debug)]
@@ -553,6 +553,13 @@ impl Effects {
     pub(crate) fn refuse(&mut self, client: ClientId, why: Refusal, text: String) {
         self.explanations.push((self.list.len(), text));
         self.reply(client, Reply::Refused(why));
+    }
+
+    /// Tells a client that its command has handled so many jobs, and may have left others out.
+    pub(crate) fn refuse_partial(&mut self, client: ClientId, jobs: u64, cause: &str) {
+        let jobs = counted(jobs, "job", "jobs");
+        let text = format!("PARTIAL {jobs} handled, but {cause}; repeat the command later");
+        self.refuse(client, Refusal::NotEnoughNodes, text);
     }
 
     /// The error text of a refusal among these effects, if it has one of its own.

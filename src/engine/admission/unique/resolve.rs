@@ -9,6 +9,7 @@ use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, OnceAdded, Unique};
+use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, create};
 use crate::engine::runtime::event::Event;
@@ -17,7 +18,7 @@ use crate::engine::store::Store;
 use crate::engine::store::key_index::mark_of;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::REPLACES;
-use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
+use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis, counted};
 
 impl Searches {
     /// Whether a job with the key settles what the first asker wants. If not, the search goes on as if the key were free.
@@ -124,12 +125,17 @@ impl Searches {
         }
         let asker = search.askers.front().expect("a search has somebody who wants it");
         let Wish::Add(_) = &asker.wish else {
-            let (client, wish) = self.pop_front(store, key);
-
-            let reply = if matches!(wish, Wish::Show) { Reply::NoSuchJob } else { Reply::Int(0) };
-            answer_key(client, reply, out);
-
-            return;
+            let may_hold_it = store.nodes.members().intersection(store.nodes.those_maybe_with(KEYS));
+            let silent = may_hold_it.without(search.asked.without(self.unheard)).len();
+            return match self.pop_front(store, key) {
+                (client, Wish::Show) => answer_key(client, Reply::NoSuchJob, out),
+                (Some(client), _) if silent > 0 => out.refuse_partial(
+                    client,
+                    0,
+                    &format!("{} did not answer", counted(silent, "node", "nodes")),
+                ),
+                (client, _) => answer_key(client, Reply::Int(0), out),
+            };
         };
         if let Some(id) = search.derived_id.filter(|_| search.is_used) {
             // It was there and is over: what was to be done because of the cause was done.

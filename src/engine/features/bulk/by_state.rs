@@ -369,10 +369,5 @@ fn answer_count(store: &mut Store, gathered: Gathered<Operation>, out: &mut Effe
         return store.rt.blocked.answer(client, Reply::Int(tally.jobs as i64), out);
     };
     store.rt.blocked.remove(client);
-    let jobs = counted(tally.jobs, "job", "jobs");
-    out.refuse(
-        client,
-        Refusal::NotEnoughNodes,
-        format!("PARTIAL {jobs} handled, but {cause}; repeat the command later"),
-    );
+    out.refuse_partial(client, tally.jobs, &cause);
 }
