@@ -24,6 +24,10 @@
     not(all(feature = "server", feature = "tools")),
     allow(dead_code, unused_imports, reason = "the rooms that are left out would use them")
 )]
+#![cfg_attr(
+    not(feature = "internals"),
+    allow(unreachable_pub, unused_imports, reason = "`internals` would export them")
+)]
 
 #[cfg(feature = "server")]
 pub mod acl;
@@ -42,6 +46,8 @@ pub mod cli;
 pub mod client;
 #[cfg(feature = "server")]
 pub mod command;
+#[cfg(all(feature = "server", not(test)))]
+mod compat;
 #[cfg(feature = "server")]
 pub mod config;
 #[cfg(feature = "server")]
@@ -54,6 +60,16 @@ pub mod resp;
 #[cfg(feature = "tls")]
 pub mod tunnel;
 pub mod types;
+
+/// The core, for this package's own tests and tools. Unsupported: it changes in any release.
+#[cfg(all(feature = "server", feature = "internals"))]
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::acl::internal::*;
+    pub use crate::bus::internal::*;
+    pub use crate::command::internal::*;
+    pub use crate::engine::internal::*;
+}
 
 /// The examples in Rust of the documents for users, which the tests compile.
 #[cfg(doctest)]

@@ -4,7 +4,8 @@
 //! "changes no job" and so includes SHUTDOWN.
 
 use super::command_set::{CommandSet, Form};
-use crate::command::{COMMANDS, CommandSpec, Flags};
+use crate::command::Flags;
+use crate::command::internal::{COMMANDS, CommandSpec};
 
 /// The names behind the `@`. The last ones are those of Redis, so that rules from there mean something.
 pub const CATEGORIES: [&str; 13] = [

@@ -13,16 +13,24 @@ mod rules;
 mod stored;
 #[cfg(test)]
 mod tests;
-mod touch;
+pub(crate) mod touch;
 mod upgrade;
 mod user;
 mod users;
 
+#[cfg(not(test))]
+pub use crate::compat::acl::{commands_of, needs, shell_needs};
+pub use category::CATEGORIES;
 pub(crate) use category::names_in;
-pub use category::{CATEGORIES, commands_of};
 pub(crate) use command_set::Form;
 pub(crate) use touch::schedule_of;
-pub use touch::{Need, Right, needs, shell_needs};
+pub use touch::{Need, Right};
 pub(crate) use upgrade::migrate_file_users;
 pub use user::{Denied, User};
 pub use users::{LogEntry, Users, Verified};
+
+/// The functions that name the core's own types.
+pub(crate) mod internal {
+    pub use super::category::commands_of;
+    pub use super::touch::{needs, shell_needs};
+}

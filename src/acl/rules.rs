@@ -7,7 +7,7 @@ use super::command_set::{CommandSet, Form};
 use super::redis::is_only_in_redis;
 use super::touch::Right;
 use super::user::{PasswordHash, QueueRule, User, hash};
-use crate::command::{COMMANDS, CommandSpec};
+use crate::command::internal::{COMMANDS, CommandSpec};
 
 impl User {
     /// Applies one rule; why not, if it is none. The reason never quotes the rule, which may be a mistyped password.

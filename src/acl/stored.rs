@@ -6,7 +6,7 @@
 
 use super::command_set::{CommandSet, Form};
 use super::user::User;
-use crate::command::{CommandSpec, lookup};
+use crate::command::internal::{CommandSpec, lookup};
 
 impl User {
     pub(super) fn stored_rules(&self) -> String {

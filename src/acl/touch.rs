@@ -1,10 +1,10 @@
 //! What each request does to which queues.
 
 use super::command_set::Form;
-use crate::command::{ShellCommand, lookup};
+use crate::command::internal::{ShellCommand, lookup};
+use crate::engine::internal::Request;
 use crate::engine::{
-    CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, ReplayJobs, Request,
-    TopicRequest,
+    CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, ReplayJobs, TopicRequest,
 };
 use crate::types::{Args, JobId};
 
@@ -57,7 +57,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::Enqueue { ids }
         | Request::Nack { ids, .. }
         | Request::Dequeue { ids } => jobs(ids, Right::Read),
-        Request::Fenced(fenced) => see(Need::Job(fenced.id, Right::Read)),
+        Request::Fenced(fenced, _) => see(Need::Job(fenced.id, Right::Read)),
         Request::Cancel { ids } => jobs(ids, Right::Write),
         Request::Working { id, .. } | Request::Show { id, .. } => {
             id.iter().for_each(|id| see(Need::Job(*id, Right::Read)));
@@ -101,7 +101,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     }
 }
 
-fn needs_of_cron<'a>(request: &'a CronRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
+pub(crate) fn needs_of_cron<'a>(request: &'a CronRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
     if let CronRequest::Set { schedule, .. } = request {
         see(Need::Queue(schedule.queue(), Right::Write));
     }
@@ -122,7 +122,7 @@ pub(crate) fn schedule_of<'a>(request: &CronRequest<'a>) -> Option<(&'a [u8], Ri
     }
 }
 
-fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
+pub(crate) fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
     let of_tenant = |field: &PolicyField| PolicyField::OF_TENANTS.contains(field).then_some(Need::Operator);
     match request {
         // The shell filters the reply.
@@ -144,7 +144,7 @@ fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
     }
 }
 
-fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
+pub(crate) fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
     match request {
         // Jobs that others add go to the queue, and no longer to workers of the topic.
         TopicRequest::Bind { topic, queue, .. } | TopicRequest::Unbind { topic, queue } => {
@@ -158,7 +158,7 @@ fn needs_of_topic<'a>(request: &TopicRequest<'a>, see: &mut dyn FnMut(Need<'a>))
 }
 
 /// What MOVE does to other queues than the one it takes jobs from.
-fn moved_into<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
+pub(crate) fn moved_into<'a>(what: &MoveJobs<'a>) -> Option<Need<'a>> {
     match what {
         MoveJobs::Start { to: Some(to), .. } => Some(Need::Queue(to, Right::Write)),
         // Each goes back to where it came from. The shell narrows this to the queues whose dead letters go there.

@@ -7,7 +7,8 @@ use super::category::members;
 use super::command_set::{CommandSet, Form};
 use super::user::User;
 use super::users::{Users, plain_text};
-use crate::command::{COMMANDS, CommandSpec, Flags};
+use crate::command::Flags;
+use crate::command::internal::{COMMANDS, CommandSpec};
 use crate::engine::UserRules;
 
 /// Corrects `edits`, the lines of the ACL file `text` that differ from `last_read`. A line that differs only because

@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::command_set::{CommandSet, Form};
 use super::touch::{Need, Right, shell_needs};
-use crate::command::{CommandSpec, Runs, ShellCommand};
+use crate::command::internal::{CommandSpec, Runs, ShellCommand};
 use crate::types::{Args, JobId, glob};
 
 /// A user and what it may do.
@@ -110,7 +110,8 @@ impl User {
     }
 
     /// Whether a command is among its commands. Single subcommands may be exceptions.
-    pub fn may_run(&self, spec: &CommandSpec) -> Result<(), Denied> {
+    #[doc(hidden)]
+    pub fn may_run_command(&self, spec: &CommandSpec) -> Result<(), Denied> {
         self.may_run_form(Form::main(spec))
     }
 

@@ -13,39 +13,43 @@ use crate::types::{Ended, MemoryParts, SpillFacts, UnixMillis};
 
 /// Everything INFO tells.
 #[derive(Clone, Debug)]
-pub struct InfoSource<'a> {
+pub(crate) struct InfoSource<'a> {
     /// The time of the request; [`Traffic::turn`] must have heard of it.
-    pub now: UnixMillis,
+    pub(crate) now: UnixMillis,
     /// The process.
-    pub server: ServerFacts<'a>,
+    pub(crate) server: ServerFacts<'a>,
     /// The connections.
-    pub clients: ClientFacts,
+    pub(crate) clients: ClientFacts,
     /// The memory.
-    pub memory: MemoryFacts<'a>,
+    pub(crate) memory: MemoryFacts<'a>,
     /// Jobs that this node knows, in any state.
-    pub registered_jobs: u64,
+    pub(crate) registered_jobs: u64,
     /// The jobs by state, if somebody counts them.
-    pub jobs: Option<JobCounts>,
+    pub(crate) jobs: Option<JobCounts>,
     /// Queues in memory, empty ones included.
-    pub registered_queues: u64,
+    pub(crate) registered_queues: u64,
     /// Schedules and unique jobs.
-    pub names: NameFacts,
+    pub(crate) names: NameFacts,
     /// How far the AOF is loaded, if it is being loaded.
-    pub loading: Option<Loading>,
+    pub(crate) loading: Option<Loading>,
     /// The append-only file.
-    pub aof: AofFacts,
+    pub(crate) aof: AofFacts,
     /// Totals and rates.
-    pub traffic: &'a Traffic,
+    pub(crate) traffic: &'a Traffic,
     /// How long the turns of the event loop took.
-    pub loop_turns: &'a Histogram,
+    pub(crate) loop_turns: &'a Histogram,
     /// The processor.
-    pub cpu: CpuFacts,
+    pub(crate) cpu: CpuFacts,
     /// The other nodes.
-    pub cluster: ClusterFacts,
+    pub(crate) cluster: ClusterFacts,
     /// The links to them.
-    pub bus: BusFacts<'a>,
+    pub(crate) bus: BusFacts<'a>,
     /// The commands that ran, in the order to show.
-    pub commands: Vec<CommandUse<'a>>,
+    pub(crate) commands: Vec<CommandUse<'a>>,
+    /// What uses the memory, if known.
+    pub(crate) memory_parts: Option<MemoryParts>,
+    /// The bodies on disk, if known.
+    pub(crate) spill: Option<SpillFacts>,
 }
 
 /// Schedules and unique jobs: what has a name of its own.
@@ -263,16 +267,7 @@ pub struct BusFacts<'a> {
 /// empty.
 ///
 /// `default` and no name mean all sections but commandstats, `all` and `everything` mean all.
-pub fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u8]>) -> String {
-    render_with(source, None, sections)
-}
-
-/// The same with the parts of the memory, and the bodies on disk.
-pub(crate) fn render_with<'a>(
-    source: &InfoSource<'_>,
-    more: Option<(&MemoryParts, &SpillFacts)>,
-    sections: impl Iterator<Item = &'a [u8]>,
-) -> String {
+pub(crate) fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u8]>) -> String {
     let mut wanted: Vec<Vec<u8>> = sections.map(<[u8]>::to_ascii_lowercase).collect();
     if wanted.is_empty() {
         wanted.push(b"default".to_vec());
@@ -286,11 +281,6 @@ pub(crate) fn render_with<'a>(
         };
         if wanted.iter().any(includes) {
             write(source, &mut page);
-            match (name, more) {
-                ("memory", Some((parts, _))) => memory_parts(parts, &mut page),
-                ("persistence", Some((_, facts))) => spill(facts, &mut page),
-                _ => {}
-            }
         }
     }
     page.text
@@ -365,6 +355,7 @@ fn memory(source: &InfoSource<'_>, page: &mut Page) {
     page.field("maxmemory", memory.maxmemory);
     page.field("maxmemory_human", human(memory.maxmemory));
     page.field("maxmemory_policy", memory.maxmemory_policy);
+    source.memory_parts.iter().for_each(|parts| memory_parts(parts, page));
 }
 
 fn memory_parts(parts: &MemoryParts, page: &mut Page) {
@@ -442,6 +433,7 @@ fn persistence(source: &InfoSource<'_>, page: &mut Page) {
         page.field("loading_loaded_perc", format_args!("{loaded:.2}"));
         page.field("loading_eta_seconds", loading.eta_secs(source.now));
     }
+    source.spill.iter().for_each(|facts| spill(facts, page));
 }
 
 fn stats(source: &InfoSource<'_>, page: &mut Page) {

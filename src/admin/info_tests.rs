@@ -83,13 +83,11 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
             traffic: &bus,
         },
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
+        memory_parts: Some(MemoryParts { results: 5, ..MemoryParts::default() }),
+        spill: Some(SpillFacts::default()),
     };
     edit(&mut source);
-    render_with(
-        &source,
-        Some((&crate::types::MemoryParts { results: 5, ..Default::default() }, &Default::default())),
-        section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes),
-    )
+    render(&source, section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes))
 }
 
 fn lines(lines: &[&str]) -> String {

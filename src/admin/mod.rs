@@ -20,24 +20,30 @@ mod slowlog;
 mod text;
 mod traffic;
 
+#[cfg(not(test))]
+pub use crate::compat::admin::{InfoSource, MetricsSource, node_metrics, render};
 pub use bus_traffic::{BusTraffic, Cut, Dropped};
 pub use client_list::{ClientFlags, ClientLine, Kill, KillError, KillFilter};
 pub use command_stats::{CommandStats, CommandUse};
 pub use histogram::Histogram;
-pub(crate) use info::render_with;
 pub use info::{
-    AofDetails, AofFacts, AofState, BusFacts, ClientFacts, ClusterFacts, CpuFacts, InfoSource, JobCounts,
-    Loading, MemoryFacts, NameFacts, ServerFacts, render,
+    AofDetails, AofFacts, AofState, BusFacts, ClientFacts, ClusterFacts, CpuFacts, JobCounts, Loading,
+    MemoryFacts, NameFacts, ServerFacts,
 };
 pub use info_fields::info_manual;
 pub use latency::{Latency, LatencyEvent};
 pub(crate) use metrics::dead_letter_queue_metrics;
 pub use metrics::{
-    HttpFacts, Metric, MetricKind, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, is_fit_for_label,
-    metrics, metrics_table, node_metrics, process_metrics, queue_metrics,
+    HttpFacts, Metric, MetricKind, NodeCounts, ProcessFacts, QueueMetrics, is_fit_for_label, metrics,
+    metrics_table, process_metrics, queue_metrics,
 };
-pub(crate) use metrics::{memory_metrics, schedule_metrics, spill_metrics, tls_metrics};
 pub use monitor::trace_line;
 pub use redact::{REDACTED, redacted};
 pub use slowlog::{KeptArgs, Slowlog};
 pub use traffic::Traffic;
+
+/// The core's own types, which may grow, and the functions that name them.
+pub(crate) mod internal {
+    pub(crate) use super::info::{InfoSource, render};
+    pub(crate) use super::metrics::{MetricsSource, node_metrics};
+}

@@ -56,6 +56,14 @@ pub struct Messages<'a> {
     batch: Entries<'a>,
 }
 
+impl Messages<'_> {
+    /// Gives out the KEPT messages that carry others as they are on the wire.
+    pub fn packed(mut self) -> Self {
+        self.batch.unpacks = false;
+        self
+    }
+}
+
 impl<'a> Iterator for Messages<'a> {
     type Item = Result<Message<'a>, BusError>;
 

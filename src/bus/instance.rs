@@ -52,7 +52,8 @@ fn has_place(frame: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::{ClusterMark, Features, FrameWriter, Header, Message, decode};
+    use crate::bus::internal::{Message, decode};
+    use crate::bus::{ClusterMark, Features, FrameWriter, Header};
     use crate::types::{NodeId, UnixMillis};
 
     #[test]
@@ -76,7 +77,7 @@ mod tests {
             writer.set_features(header.features);
             writer.set_instance(instance);
             writer.set_mark(ClusterMark::of(b"a"));
-            writer.push(&header, &Message::Ping { gossip: Vec::new() }, UnixMillis(0));
+            writer.push_message(&header, &Message::Ping { gossip: Vec::new() }, UnixMillis(0));
             let frame = writer.bytes();
             assert_eq!(decode(frame, UnixMillis(0)).unwrap().0, header);
             assert_eq!(InstanceId::of(frame), fits.then_some(instance), "{ip:?}");

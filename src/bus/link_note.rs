@@ -54,7 +54,8 @@ impl<'a> LinkNote<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::{Features, FrameWriter, Header, decode};
+    use crate::bus::internal::decode;
+    use crate::bus::{Features, FrameWriter, Header};
     use crate::types::{NodeId, UnixMillis};
 
     #[test]

@@ -18,14 +18,14 @@
 //! * what is sent is never what makes an RC1 node stop: gossip flags without a name, NEEDJOBS above
 //!   [`MAX_JOBS`], spans that overflow.
 
-mod batch;
+pub(crate) mod batch;
 mod checksum;
 mod cluster_mark;
 mod contest;
 mod decode;
 mod encode;
 mod error;
-mod extension;
+pub(crate) mod extension;
 mod frame;
 mod header;
 mod instance;
@@ -42,19 +42,25 @@ mod tests;
 mod words;
 mod writer;
 
+#[cfg(not(test))]
+pub use crate::compat::bus::{Message, Messages, decode};
 pub use cluster_mark::ClusterMark;
 pub(crate) use cluster_mark::{EXCLUSIVE_NAME_PREFIX, cluster_name_file};
 pub use contest::compare_for_job;
-pub use decode::{Messages, decode};
 pub use error::{BatchFault, BusError};
-pub(crate) use extension::{Extension, Keepalive};
 pub use frame::{FrameReader, MAX_FRAME_LEN};
 pub use header::{Features, Header};
 pub(crate) use instance::{InstanceId, restored_file};
 pub(crate) use link_note::LinkNote;
-pub use message::{Counts, Gossip, MAX_JOBS, Message, Notice, Totals, holders_digest};
+pub use message::{Counts, Gossip, MAX_JOBS, Notice, Totals, holders_digest};
 pub use nodes_conf::{NodeFlags, NodeLine, NodesConf, NodesConfError};
-pub(crate) use policy_changes::{CHANGES_FOLLOW, change_lines};
 pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};
 pub use words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 pub use writer::FrameWriter;
+
+/// The core's own types, which may grow, and the functions that name them.
+pub(crate) mod internal {
+    pub use super::decode::{Messages, decode};
+    pub use super::message::{Durability, Keepalive, Message};
+    pub use super::policy_changes::{CHANGES_FOLLOW, change_lines};
+}

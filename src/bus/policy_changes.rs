@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use crate::types::PolicyRow;
 
 /// The last line of a table to which changes may be appended.
-pub(crate) const CHANGES_FOLLOW: &str = "vars changes follow";
+pub const CHANGES_FOLLOW: &str = "vars changes follow";
 const BEGIN: &str = "vars change begin policy ";
 const END: &str = " change end";
 
 /// The lines for these changes. A row without stamp and value removes a local pause.
-pub(crate) fn change_lines(rows: &[PolicyRow]) -> String {
+pub fn change_lines(rows: &[PolicyRow]) -> String {
     let mut text = String::new();
     for row in rows {
         text.push_str(BEGIN);

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use super::internal::*;
 use super::*;
 use crate::types::{NodeId, UnixMillis};
 
@@ -39,7 +40,7 @@ impl End {
             "ping" => Message::Ping { gossip: Vec::new() },
             queue => Message::NeedJobs { queue: queue.as_bytes().into(), count: 1 },
         };
-        assert!(self.output.push(&header(), &message, NOW));
+        assert!(self.output.push_message(&header(), &message, NOW));
     }
 
     /// Takes what it had to say off its hands.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
+use super::internal::*;
 use super::*;
 use crate::types::{
     BodyArg, Ctime, Extras, ImageError, JobId, JobIdError, JobImage, Millis, NodeId, Span32, UnixMillis,
@@ -65,7 +66,7 @@ fn notice(notice: Notice) -> Message<'static> {
 fn written(features: Option<Features>, header: &Header, messages: &[Message<'_>]) -> Vec<u8> {
     let mut writer = FrameWriter::new();
     writer.set_features(features);
-    messages.iter().for_each(|message| assert!(writer.push(header, message, NOW)));
+    messages.iter().for_each(|message| assert!(writer.push_message(header, message, NOW)));
     writer.bytes().to_vec()
 }
 

@@ -111,7 +111,8 @@ impl FrameWriter {
     ///
     /// `now` is the time of sending, for what is told as time left. Jobs of a YOURJOBS that are too many or too long
     /// for one message go in several; there must be one.
-    pub fn push(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
+    #[doc(hidden)]
+    pub fn push_message(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         // Most messages are of these two kinds, which every peer knows, and follow others of their turn.
         if self.batch.is_some() && matches!(message, Message::Notice { .. } | Message::ReplJob { .. }) {
             return self.push_to_batch(message, now);
@@ -138,9 +139,13 @@ impl FrameWriter {
                 true
             }
             Message::ReplJobs { first, others } if !self.peer_has(Features::BATCH.and(Features::SKIPS)) => {
-                self.push(header, &Message::ReplJob { job: (**first).clone(), no_reply: false }, now);
+                self.push_message(header, &Message::ReplJob { job: (**first).clone(), no_reply: false }, now);
                 for job in others {
-                    self.push(header, &Message::ReplJob { job: job.image(first), no_reply: false }, now);
+                    self.push_message(
+                        header,
+                        &Message::ReplJob { job: job.image(first), no_reply: false },
+                        now,
+                    );
                 }
                 true
             }

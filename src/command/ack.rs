@@ -1,11 +1,13 @@
 //! Saying that jobs are done: ACKJOB, FASTACK.
 
+use super::arguments;
+use super::error::CommandError;
 use super::job::{ID, IDS, KEY_FORM, names_key, parse_addjob, queue_and_key};
 use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use super::{CommandError, arguments};
-use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Request, Unique, WaitJob};
+use crate::engine::internal::Request;
+use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Unique, WaitJob};
 use crate::types::extras::MAX_RESULT;
 use crate::types::{ArgList, Args, JobId, Millis};
 
@@ -36,7 +38,7 @@ pub(super) fn token(text: &[u8]) -> Result<u64, CommandError> {
 /// The request of a worker that shows its token.
 pub(super) fn fenced<'a>(id: &[u8], token: u64, act: FencedAct<'a>) -> Result<Request<'a>, CommandError> {
     let id = arguments::job_id(id)?.ok_or(CommandError::BadJobId)?;
-    Ok(Request::Fenced(Box::new(Fenced { id, token, act })))
+    Ok(Request::Fenced(Box::new(Fenced { id, token, act }), None))
 }
 
 /// Some words of an ACKJOB are no IDs: they must be `id TOKEN token`.

@@ -3,7 +3,7 @@
 //! An empty argument is the integer zero, as in the reference server; text after a NUL byte is not ignored,
 //! unlike there.
 
-use super::CommandError;
+use super::error::CommandError;
 use crate::types::{
     ArgList, Args, DurationError, Filter, JobId, Millis, Span32, parse_duration, parse_duration_with_unit,
 };
@@ -58,15 +58,12 @@ pub(super) fn duration(text: &[u8], error: CommandError) -> Result<Millis, Comma
 
 /// Refuses a name that looks like a pattern of another message broker. It would match only a queue with exactly that name.
 pub(super) fn name_or_prefix(name: &[u8]) -> Result<(), CommandError> {
-    const WILDCARD: CommandError = CommandError::with_text(
-        "ERR the only wildcard is one * at the end of a name, as in ev.*; to select jobs further, use attributes and WHERE",
-    );
     let mut segments = name.split(|byte| b".:/".contains(byte)).rev();
     let last = segments.next().unwrap_or_default();
     let is_wildcard = |segment: &[u8]| matches!(segment, b"#" | b">" | b"**");
     let has_wildcard = (is_wildcard(last) && last != name) || name.starts_with(b"*") && name.len() > 1;
     if has_wildcard || segments.any(|segment| is_wildcard(segment) || segment.ends_with(b"*")) {
-        return Err(WILDCARD);
+        return Err(CommandError::Wildcard);
     }
     Ok(())
 }

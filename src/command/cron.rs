@@ -1,10 +1,11 @@
 //! CRON: jobs that are added at certain times.
 
-use super::CommandError;
+use super::error::CommandError;
 use super::job::{job_option_arity, parse_job_options};
 use super::options::Follows;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::{CronRequest, Missed, Request, Schedule};
+use crate::engine::internal::Request;
+use crate::engine::{CronRequest, Missed, Schedule};
 use crate::types::{Args, BodyArg, Span};
 
 /// Most bytes of the name of a schedule.

@@ -156,6 +156,10 @@ pub enum CommandError {
     TransactionTooLarge,
     /// A command that must not stand inside MULTI, by its built-in name.
     NotInsideMulti(&'static str),
+    /// A name has a wildcard other than one star at its end.
+    Wildcard,
+    /// The text of PROGRESS is too long.
+    ProgressTooLong,
 }
 
 /// Most bytes of an argument that an error text repeats.
@@ -181,11 +185,6 @@ const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-
 const OUT_OF_MEMORY: &str = "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it";
 
 impl CommandError {
-    /// An error with a fixed text. The enum is released and cannot gain variants, so new errors share the one that holds a text.
-    pub(crate) const fn with_text(text: &'static str) -> CommandError {
-        CommandError::Cron(text)
-    }
-
     /// The text of the error reply, its first word included, the leading `-` not. One line, whatever was sent.
     pub fn text(&self) -> Cow<'static, [u8]> {
         match self {
@@ -285,6 +284,10 @@ impl CommandError {
                 "ERR PATTERN takes the beginning of the queues' names and a star, such as news.*; \
                  to fetch from a queue that is called PATTERN, name it last"
             }
+            CommandError::Wildcard => {
+                "ERR the only wildcard is one * at the end of a name, as in ev.*; to select jobs further, use attributes and WHERE"
+            }
+            CommandError::ProgressTooLong => "ERR PROGRESS must be at most 1024 bytes",
             CommandError::BadCursor => "ERR invalid cursor or option name",
             CommandError::GlobalGoesWithCount => "ERR Of the options only COUNT goes with GLOBAL",
             CommandError::BadJobState => "ERR Invalid job state name",

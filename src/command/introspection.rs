@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::error::CommandError;
 use super::spec::{ArgDoc, CommandSpec, Repeats};
-use super::{CommandError, CommandTable};
+use super::table::CommandTable;
 use crate::resp::{Protocol, Value, write};
 use crate::types::Args;
 

@@ -2,10 +2,12 @@
 
 use std::num::{NonZeroU16, NonZeroU64};
 
+use super::arguments;
+use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use super::{CommandError, arguments};
-use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, PolicyField, Replication, Request, Unique};
+use crate::engine::internal::Request;
+use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, PolicyField, Replication, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
 use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis, parse_instant};
 

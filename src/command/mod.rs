@@ -38,13 +38,25 @@ mod tests;
 mod topics;
 mod transaction;
 
-pub use arguments::{integer, timeout};
-pub use error::CommandError;
-pub(crate) use introspection::write_command_info;
-pub use introspection::{
-    command_count, command_docs, command_info, command_list, command_reply, command_rows,
+#[cfg(not(test))]
+pub use crate::compat::command::{
+    COMMANDS, CommandError, CommandSpec, CommandTable, Parser, Runs, ShellCommand, command_count,
+    command_docs, command_info, command_list, command_reply, command_rows, integer, lookup, resolve, timeout,
 };
+pub(crate) use introspection::write_command_info;
 pub use manual::{manual_contents, readme_table};
-pub(crate) use queue::{WORKING_INDEX, working_context};
-pub use spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Parser, Repeats, Runs, ShellCommand};
-pub use table::{COMMANDS, CommandTable, RenameError, lookup, resolve};
+pub use spec::{ArgDoc, ArgType, Arity, Flags, Group, Repeats};
+pub use table::RenameError;
+
+/// The core's own types, which may grow, and the functions that name them.
+pub(crate) mod internal {
+    pub use super::arguments::{integer, timeout};
+    pub use super::error::CommandError;
+    pub use super::introspection::{
+        command_count, command_docs, command_info, command_list, command_reply, command_rows,
+    };
+    pub use super::reply::encoding::encode_reply;
+    pub use super::reply::refusal::refusal_text;
+    pub use super::spec::{CommandSpec, Parser, Runs, ShellCommand};
+    pub use super::table::{COMMANDS, CommandTable, lookup, resolve};
+}

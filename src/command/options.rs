@@ -1,6 +1,6 @@
 //! Options as rows, and the one loop that reads them. The documentation is printed from the same rows.
 
-use super::CommandError;
+use super::error::CommandError;
 use super::spec::{ArgDoc, ArgType, Repeats};
 use crate::types::Args;
 

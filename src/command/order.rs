@@ -1,9 +1,10 @@
 //! ENQUEUE IN and CANCEL IN: what is done to all jobs that are looked for.
 
-use super::CommandError;
+use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType};
-use crate::engine::{JobStates, Order, Request};
+use crate::engine::internal::Request;
+use crate::engine::{JobStates, Order};
 use crate::types::{Args, JobSearch};
 
 /// The form in the documentation of both commands.

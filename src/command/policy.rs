@@ -1,9 +1,11 @@
 //! What queues are told to do: QCONF, QPURGE, MOVE.
 
+use super::arguments;
+use super::error::CommandError;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::topics::WHERE;
-use super::{CommandError, arguments};
-use crate::engine::{MoveJobs, PolicyField, QConf, Request};
+use crate::engine::internal::Request;
+use crate::engine::{MoveJobs, PolicyField, QConf};
 use crate::types::Args;
 
 pub(super) const QCONF: CommandSpec = CommandSpec {
@@ -209,7 +211,7 @@ mod tests {
     #[test]
     fn an_unknown_field_is_answered_with_the_known_ones() {
         for line in ["QCONF SET q retri 5", "QCONF GET q retri", "QCONF DEL q retri"] {
-            let table = crate::command::CommandTable::new();
+            let table = crate::command::internal::CommandTable::new();
             let words: Vec<&str> = line.split(' ').collect();
             let answer = crate::command::testing::outcome(&table, &words);
             assert!(answer.starts_with("-ERR queues have no field 'retri'; the fields are: pause, retry, "));

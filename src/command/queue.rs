@@ -2,13 +2,15 @@
 //! QPEEK, QSTAT, PAUSE.
 
 use super::ack::{TOKEN, fenced, token};
+use super::arguments;
+use super::error::CommandError;
 use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use super::{CommandError, arguments};
+use crate::engine::internal::Request;
 use crate::engine::{
-    Failure, FencedAct, GetByPattern, GetJob, Global, Order, PauseState, Request, RequestContext, Wait, With,
+    Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, Order, PauseState, Wait, With,
 };
 use crate::types::extras::MAX_PROGRESS;
 use crate::types::{Args, JobId, Millis};
@@ -278,7 +280,7 @@ fn lease(text: &[u8]) -> Result<Millis, CommandError> {
 struct WorkingOptions {
     lease: Option<Millis>,
     token: Option<u64>,
-    progress: Option<Vec<u8>>,
+    progress: Option<Box<[u8]>>,
 }
 
 static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 3] = [
@@ -302,9 +304,9 @@ static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 3] = [
         "up to 1,024 bytes, shown by SHOW until the attempt ends",
         |options, value| {
             if value.len() > MAX_PROGRESS {
-                return Err(CommandError::with_text("ERR PROGRESS must be at most 1024 bytes"));
+                return Err(CommandError::ProgressTooLong);
             }
-            options.progress = Some(value.to_vec());
+            options.progress = Some(value.into());
             Ok(())
         },
     ),
@@ -312,26 +314,14 @@ static WORKING_OPTIONS: [OptionRow<WorkingOptions>; 3] = [
 
 static WORKING_DOCS: [ArgDoc; 3] = options::docs(&WORKING_OPTIONS);
 
-fn working_options(args: &Args<'_>) -> Result<WorkingOptions, CommandError> {
-    let mut options = WorkingOptions::default();
-    options::parse(&WORKING_OPTIONS, args, 2, &mut options, options::refuse).map(|()| options)
-}
-
-/// The index of WORKING, the one command whose request has a context.
-pub(crate) const WORKING_INDEX: u8 = 30;
-
-/// What the arguments of WORKING say beside its request.
-pub(crate) fn working_context(args: &Args<'_>) -> RequestContext {
-    RequestContext { progress: working_options(args).ok().and_then(|options| options.progress) }
-}
-
 fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let id = arguments::job_id(args.at(1))?;
-    let WorkingOptions { lease, token, .. } = working_options(&args)?;
-    match token {
-        Some(token) => fenced(args.at(1), token, FencedAct::Working { lease }),
-        None => Ok(Request::Working { id, lease }),
-    }
+    let mut options = WorkingOptions::default();
+    options::parse(&WORKING_OPTIONS, &args, 2, &mut options, options::refuse)?;
+    let WorkingOptions { lease, token, progress } = options;
+    let Some(token) = token else { return Ok(Request::Working { id, lease, progress }) };
+    let id = id.ok_or(CommandError::BadJobId)?;
+    Ok(Request::Fenced(Box::new(Fenced { id, token, act: FencedAct::Working { lease } }), progress))
 }
 
 /// The options of NACK, which stand behind the IDs.

@@ -1,9 +1,11 @@
 //! Walking over everything, piece by piece: QSCAN, JSCAN.
 
+use super::arguments;
+use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use super::{CommandError, arguments};
-use crate::engine::{Global, JScan, JScanReply, JobStates, QScan, Request, ScanBudget};
+use crate::engine::internal::Request;
+use crate::engine::{Global, JScan, JScanReply, JobStates, QScan, ScanBudget};
 use crate::types::{Args, Filter};
 
 const CURSOR: ArgDoc =

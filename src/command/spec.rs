@@ -1,7 +1,7 @@
 //! What a row of the command table says.
 
-use super::CommandError;
-use crate::engine::Request;
+use super::error::CommandError;
+use crate::engine::internal::Request;
 use crate::types::Args;
 
 /// The release in which a command first appeared, unless its row says otherwise.

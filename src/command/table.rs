@@ -2,10 +2,9 @@
 
 use std::fmt;
 
+use super::error::CommandError;
 use super::spec::CommandSpec;
-use super::{
-    CommandError, ack, cluster, connection, cron, job, policy, queue, scan, server, topics, transaction,
-};
+use super::{ack, cluster, connection, cron, job, policy, queue, scan, server, topics, transaction};
 use crate::types::Args;
 
 const COUNT: usize = 56;
@@ -84,8 +83,6 @@ const fn numbered(mut rows: [CommandSpec; COUNT]) -> [CommandSpec; COUNT] {
 const _: () = assert!(
     matches!(ROWS[cluster::HELLO_INDEX as usize].with_arguments, Some(row) if row.index == cluster::HELLO_INDEX)
 );
-
-const _: () = assert!(matches!(ROWS[queue::WORKING_INDEX as usize].name.as_bytes(), b"working"));
 
 /// A third of the slots is used, so that most names are found, or not found, at the first look.
 const SLOTS: usize = 128;

@@ -1,9 +1,8 @@
 //! Helpers of this room's tests.
 
-use super::{CommandTable, Runs, resolve};
-use crate::engine::{
-    AddUnique, Failure, GetJob, Global, JScan, JobStates, MoveJobs, QConf, Request, TopicRequest,
-};
+use super::internal::{CommandTable, Runs, resolve};
+use crate::engine::internal::Request;
+use crate::engine::{AddUnique, Failure, GetJob, Global, JScan, JobStates, MoveJobs, QConf, TopicRequest};
 use crate::types::{ArgList, Args, Span};
 
 /// A job ID that the reference server made.
@@ -149,7 +148,7 @@ fn show(request: &Request<'_>) -> String {
         Request::QConf(QConf::List) => "List".to_owned(),
         Request::Working { .. }
         | Request::Show { .. }
-        | Request::Fenced(_)
+        | Request::Fenced(..)
         | Request::QPurge { .. }
         | Request::Hello
         | Request::Cluster(_)

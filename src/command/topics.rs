@@ -1,9 +1,11 @@
 //! Topics, and jobs that were kept: QBIND, QUNBIND, QBINDINGS, QREAD, REPLAY.
 
+use super::arguments;
+use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use super::{CommandError, arguments};
-use crate::engine::{ReadKept, ReplayJobs, Request, TopicRequest};
+use crate::engine::internal::Request;
+use crate::engine::{ReadKept, ReplayJobs, TopicRequest};
 use crate::types::{Args, Ctime, Filter, parse_instant};
 
 const TOPIC: ArgDoc = ArgDoc::required("topic", ArgType::Text, "a topic, or a prefix followed by *");

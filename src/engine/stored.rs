@@ -1,32 +1,65 @@
-//! What the server calls to keep `nodes.conf` and its users up to date without a copy of all policies.
+//! What a driver needs to keep `nodes.conf` and its users up to date without a copy of all policies.
 
-use super::Engine;
+use super::api::input::UserRules;
+use super::store::Store;
 use super::store::policy::map::Cursor;
-use super::store::policy::users::ChangedUser;
 use crate::bus::NodesConf;
 use crate::types::policy::RowRef;
 
-/// The node table without policies and users.
-pub(crate) fn node_table(engine: &Engine) -> NodesConf {
-    engine.store.node_table()
+/// The node table, the policies and the users, as they are stored.
+#[derive(Clone, Copy)]
+pub struct Stored<'a>(pub(super) &'a Store);
+
+impl<'a> Stored<'a> {
+    /// The node table without policies and users.
+    pub fn node_table(self) -> NodesConf {
+        self.0.node_table()
+    }
+
+    /// All policies and users.
+    pub(crate) fn rows(self) -> impl Iterator<Item = RowRef<'a>> {
+        self.0.policy_rows()
+    }
+
+    /// The same as lines of the file.
+    pub fn row_lines(self) -> String {
+        let mut lines = String::new();
+        self.rows().for_each(|row| NodesConf::write_row(&mut lines, &row));
+        lines
+    }
+
+    /// A number that changes when the stored rows and their changes are no longer right.
+    pub fn replacements(self) -> u64 {
+        self.0.storing_policies.replacements
+    }
+
+    /// The users that this node knows.
+    pub fn users(self) -> UserRules {
+        self.0.users()
+    }
+
+    /// A number that changes whenever [`Stored::users`] does.
+    pub fn users_version(self) -> u64 {
+        self.0.users_version()
+    }
+
+    /// Whether this node has heard of any user, be it a removed one.
+    pub fn knows_users(self) -> bool {
+        self.0.knows_users()
+    }
+
+    /// What the file of users held when this node last read or wrote it.
+    pub fn users_in_file(self) -> &'a UserRules {
+        self.0.users_in_file()
+    }
+
+    /// Whether there is room for these users. There is always room to remove one.
+    pub fn has_room_for_users(self, users: &UserRules) -> bool {
+        self.0.has_room_for_users(users)
+    }
 }
 
-/// All policies and users.
-pub(crate) fn rows(engine: &Engine) -> impl Iterator<Item = RowRef<'_>> {
-    engine.store.policy_rows()
-}
-
-/// A number that changes when the stored rows and their changes are no longer right.
-pub(crate) fn replacements(engine: &Engine) -> u64 {
-    engine.store.storing_policies.replacements
-}
-
-/// The users that have changed since the last call. The first call has all.
-pub(crate) fn take_changed_users(engine: &mut Engine) -> Vec<ChangedUser> {
-    engine.store.users.take_changed()
-}
-
-/// A visit of [`rows`] in pieces, between which the engine may take steps.
+/// A visit of [`Stored::rows`] in pieces, between which the engine may take steps.
 #[derive(Debug, Default)]
 pub(crate) struct RowWalk {
     policies: Cursor,
@@ -35,8 +68,8 @@ pub(crate) struct RowWalk {
 
 impl RowWalk {
     /// Shows the next piece. False if none follows.
-    pub(crate) fn go_on(&mut self, engine: &Engine, mut visit: impl FnMut(RowRef<'_>)) -> bool {
-        engine.store.queues.policies.visit_piece(&mut self.policies, &mut visit)
-            || engine.store.users.visit_piece(&mut self.users, &mut visit)
+    pub(crate) fn go_on(&mut self, Stored(store): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
+        store.queues.policies.visit_piece(&mut self.policies, &mut visit)
+            || store.users.visit_piece(&mut self.users, &mut visit)
     }
 }

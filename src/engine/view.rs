@@ -1,19 +1,23 @@
 //! What the shell may look at between two steps, without a request: queues in pieces, one queue, one job, the members.
 
 use crate::aof::Record;
-use crate::bus::{Message, NodesConf};
-use crate::engine::Engine;
+use crate::bus::NodesConf;
+use crate::bus::internal::Message;
 use crate::engine::admission::unique::KeyTotals;
-use crate::engine::api::input::UserRules;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
 use crate::engine::api::request::Request;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::{qconf, schedules};
+use crate::engine::internal::Engine;
+use crate::engine::runtime::effort::Effort;
 use crate::engine::runtime::handles::QueueId;
+use crate::engine::segments::{Segments, SegmentsMut};
 use crate::engine::store::Store;
 use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::{MemoryLevel, MemoryUse};
+use crate::engine::store::policy::users::ChangedUser;
 use crate::engine::store::queue::Queue;
+use crate::engine::stored::Stored;
 use crate::types::extras::ENDED_IN;
 use crate::types::{Ended, JobId, NodeId};
 
@@ -100,19 +104,14 @@ impl Engine {
         self.features.schedules.schedules(&self.store)
     }
 
-    /// How many schedules there are that are not paused.
-    pub fn active_schedules(&self) -> usize {
-        self.features.schedules.active_schedules()
-    }
-
-    /// How many jobs this node has added for schedules since its start.
-    pub fn scheduled_jobs(&self) -> u64 {
-        self.features.schedules.scheduled_jobs()
-    }
-
-    /// How often the job of a schedule was refused on this node since its start.
-    pub(crate) fn refused_scheduled_jobs(&self) -> u64 {
-        self.features.schedules.refused_scheduled_jobs()
+    /// The schedules in numbers.
+    pub fn schedule_totals(&self) -> ScheduleTotals {
+        let schedules = &self.features.schedules;
+        ScheduleTotals {
+            active: schedules.active_schedules(),
+            added: schedules.scheduled_jobs(),
+            refused: schedules.refused_scheduled_jobs(),
+        }
     }
 
     /// Whether a message that has waited for the disk confirms a copy that this node has given away meanwhile. The shell must
@@ -156,29 +155,33 @@ impl Engine {
         self.store.nodes_conf()
     }
 
-    /// The users that this node knows.
-    pub fn users(&self) -> UserRules {
-        self.store.users()
+    /// What `nodes.conf` and the file of users are kept up to date with.
+    #[inline]
+    pub fn stored(&self) -> Stored<'_> {
+        Stored(&self.store)
     }
 
-    /// A number that changes whenever [`Engine::users`] does.
-    pub fn users_version(&self) -> u64 {
-        self.store.users_version()
+    /// The users that have changed since the last call. The first call has all.
+    pub(crate) fn take_changed_users(&mut self) -> Vec<ChangedUser> {
+        self.store.users.take_changed()
     }
 
-    /// Whether this node has heard of any user, be it a removed one.
-    pub fn knows_users(&self) -> bool {
-        self.store.knows_users()
+    /// The segments with spilled bodies.
+    #[inline]
+    pub fn segments(&self) -> Segments<'_> {
+        Segments(&self.store)
     }
 
-    /// What the file of users held when this node last read or wrote it.
-    pub fn users_in_file(&self) -> &UserRules {
-        self.store.users_in_file()
+    /// The same, to record what the driver knows of them.
+    #[inline]
+    pub fn segments_mut(&mut self) -> SegmentsMut<'_> {
+        SegmentsMut(&mut self.store)
     }
 
-    /// Whether there is room for these users. There is always room to remove one.
-    pub fn has_room_for_users(&self, users: &UserRules) -> bool {
-        self.store.has_room_for_users(users)
+    /// The work that the steps have done so far beyond the usual.
+    #[inline]
+    pub(crate) fn effort(&self) -> Effort {
+        self.store.rt.effort
     }
 
     /// Takes in one record. All records of the file must come in their order, before any step, and then
@@ -202,6 +205,17 @@ impl Engine {
     pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
         self.store.set_queue_of_outcome(id, queue);
     }
+}
+
+/// See [`Engine::schedule_totals`].
+#[derive(Clone, Copy, Debug)]
+pub struct ScheduleTotals {
+    /// How many schedules are not paused.
+    pub active: usize,
+    /// How many jobs this node has added for schedules since its start.
+    pub added: u64,
+    /// How often such a job was refused.
+    pub refused: u64,
 }
 
 /// See [`Engine::policies`].

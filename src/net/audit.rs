@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use super::process::os_text;
 use super::server::Server;
 use crate::admin::trace_line;
-use crate::command::CommandSpec;
+use crate::command::internal::CommandSpec;
 use crate::types::Args;
 
 /// Stands among the slots of MONITOR connections while there is a log. No client has it.

@@ -1,13 +1,12 @@
 //! Holds all clients back while the engine catches up with its peers, before their users are even looked at.
 
 use super::server::Server;
-use crate::engine;
 
 impl Server {
     /// Whether no client is served. While the AOF loads, the commands that need it are refused instead.
     #[inline]
     pub(super) fn is_starting(&self) -> bool {
-        engine::is_starting(&self.engine) && self.aof.load.is_none()
+        self.engine.is_starting() && self.aof.load.is_none()
     }
 
     /// Lets the clients go on when the barrier has opened.

@@ -9,7 +9,7 @@ use super::http::Deliveries;
 use super::stream::Stream;
 use crate::acl::User;
 use crate::aof::Seq;
-use crate::command::CommandSpec;
+use crate::command::internal::CommandSpec;
 use crate::engine::ClientId;
 use crate::resp::{Output, Protocol, RequestReader};
 use crate::types::UnixMillis;

@@ -6,10 +6,11 @@ use super::bus::Members;
 use super::client::{About, Awaited, Client, Closing, Hold, ReplyMode};
 use super::stream::Stream;
 use crate::acl::User;
-use crate::command::CommandSpec;
+use crate::command::internal::{CommandSpec, encode_reply};
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
 use crate::config::Configuration;
-use crate::engine::{ClientId, Effects, HandedJob, HelloNode, JobDetails, JobRow, Reply};
+use crate::engine::internal::{Effects, Reply};
+use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
 
@@ -170,7 +171,7 @@ impl Clients {
         }
         self.answer(id, acting, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
-            move |output: &mut Output| reply::encode(reply, effects, &context, output)
+            move |output: &mut Output| encode_reply(reply, effects, &context, output)
         });
         if let Reply::Jobs { rows, .. } = reply {
             self.note_handed(id, effects.rows(*rows));

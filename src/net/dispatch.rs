@@ -5,8 +5,10 @@ use super::operator::Timing;
 use super::rights::Standing;
 use super::server::Server;
 use crate::admin::trace_line;
-use crate::command::{self, CommandError, CommandSpec, Flags, Runs};
-use crate::engine::{ClientId, GetJob, Input, Request, Wait};
+use crate::command::internal::{CommandError, CommandSpec, Runs};
+use crate::command::{self, Flags};
+use crate::engine::internal::{Input, Request};
+use crate::engine::{ClientId, GetJob, Wait};
 use crate::resp::{Value, write};
 use crate::types::Args;
 
@@ -58,7 +60,7 @@ impl Server {
         slot: u32,
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, NotAdmitted> {
-        let spec = command::resolve(&self.commands, args)?;
+        let spec = command::internal::resolve(&self.commands, args)?;
         let client = self.clients.acting(slot);
         if self.operator.needs_password
             && !client.authenticated
@@ -146,9 +148,6 @@ impl Server {
                     self.run_judged(slot, spec, args, waiting);
                 }
             }
-            Runs::InEngine(parse) if spec.index == command::WORKING_INDEX => {
-                self.run_working(slot, parse, args, waiting)
-            }
             Runs::InEngine(parse) => match parse(args) {
                 Ok(request) => self.ask_engine(slot, request),
                 Err(error) => self.refuse(slot, &error.text()),
@@ -157,25 +156,11 @@ impl Server {
         }
     }
 
-    /// The text of PROGRESS has no place in the request, and reaches the engine as its context.
-    #[inline(never)]
-    fn run_working(&mut self, slot: u32, parse: command::Parser, args: Args<'_>, waiting: Waiting) {
-        self.engine.context = command::working_context(&args);
-        match parse(args) {
-            Ok(request) => self.ask_within_limits(slot, request, waiting),
-            Err(error) => self.refuse(slot, &error.text()),
-        }
-        self.engine.context = Default::default();
-    }
-
     /// Runs a command of the engine within the rights of its user.
     #[cold]
     #[inline(never)]
     pub(super) fn run_judged(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, waiting: Waiting) {
         let Runs::InEngine(parse) = spec.runs else { unreachable!("the shell's commands name no jobs") };
-        if spec.index == command::WORKING_INDEX {
-            return self.run_working(slot, parse, args, waiting);
-        }
         match parse(args) {
             Ok(request) => self.ask_within_limits(slot, request, waiting),
             Err(error) => self.refuse(slot, &error.text()),

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::client::Closing;
 use super::dispatch::Waiting;
 use super::server::Server;
-use crate::command::CommandSpec;
-use crate::engine::{AskPiece, ClientId, Engine, Request};
+use crate::command::internal::CommandSpec;
+use crate::engine::internal::{Engine, Request};
+use crate::engine::{AskPiece, ClientId};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Args, JobId, JobSearch, Millis, Piece, Span, UnixMillis};
 

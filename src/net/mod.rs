@@ -60,9 +60,11 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use crate::bus::NodesConf;
-use crate::command::{CommandTable, RenameError};
+use crate::command::RenameError;
+use crate::command::internal::CommandTable;
 use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
-use crate::engine::{self, Engine, Seed, UnresolvedSeeds};
+use crate::engine::Seed;
+use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
 use bus::{BusListener, Resolver};
 use clock::Clock;
@@ -160,6 +162,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
+    server.announce_seeds();
     server.seal_links(&server.config.clone()).map_err(ServeError::Secret)?;
     server.load_certificates(&server.config.clone()).map_err(ServeError::Secret)?;
     server.open_audit_log().map_err(ServeError::Secret)?;
@@ -256,9 +259,7 @@ fn assemble(
             NodesConf::alone(me, config.client_port())
         }
     };
-    let mut engine = Engine::new(config.engine(), &nodes, Seed(seed), now);
-    let count = config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
-    engine::set_unresolved_seeds(&mut engine, UnresolvedSeeds { count, is_pending: count > 0 });
+    let engine = Engine::new(config.engine(), &nodes, Seed(seed), now);
     // Even if nothing has changed: that it cannot be saved is better known now than when something has.
     let saved = nodes_file.save_loaded(&nodes, now);
     saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;

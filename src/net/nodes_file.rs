@@ -15,10 +15,11 @@ use std::path::{Path, PathBuf};
 use super::client::Closing;
 use super::durable;
 use super::server::Server;
-use crate::bus::{CHANGES_FOLLOW, NodesConf, NodesConfError, change_lines, cluster_name_file};
+use crate::bus::internal::{CHANGES_FOLLOW, change_lines};
+use crate::bus::{NodesConf, NodesConfError, cluster_name_file};
 use crate::config::{Configuration, Setting};
-use crate::engine::Engine;
-use crate::engine::stored::{self, RowWalk};
+use crate::engine::RowWalk;
+use crate::engine::internal::Engine;
 use crate::types::{Millis, PolicyRow, UnixMillis, text};
 
 /// How long after a failure the file is written again.
@@ -40,7 +41,7 @@ pub(crate) struct NodesFile {
     nodes_len: u64,
     table_len: u64,
     len: u64,
-    /// What [`stored::replacements`] said when the rows were written.
+    /// What `Stored::replacements` said when the rows were written.
     replacements: u64,
     compaction: Option<Compaction>,
     /// While changes are not synced, the slots of the clients whose replies depend on them.
@@ -130,9 +131,8 @@ impl NodesFile {
 
     /// Replaces the file with what the engine has.
     fn save(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
-        let mut rows = String::new();
-        stored::rows(engine).for_each(|row| NodesConf::write_row(&mut rows, &row));
-        self.replacements = stored::replacements(engine);
+        let rows = engine.stored().row_lines();
+        self.replacements = engine.stored().replacements();
         self.replace_table(engine, rows, 0, now)
     }
 
@@ -151,8 +151,8 @@ impl NodesFile {
         now: UnixMillis,
     ) -> io::Result<()> {
         (self.retry_at, self.compaction) = (Some(now + RETRY), None);
-        self.protect_users(engine.knows_users() || !engine.users_in_file().is_empty())?;
-        let table = stored::node_table(engine);
+        self.protect_users(engine.stored().knows_users() || !engine.stored().users_in_file().is_empty())?;
+        let table = engine.stored().node_table();
         rows.extend([&table.policy_lines(), CHANGES_FOLLOW, "\n"]);
         self.replace(&table.node_lines(), &rows, changes, now)
     }
@@ -178,7 +178,7 @@ impl NodesFile {
     /// Stores changed policies, and the nodes if there are any. [`Server::sync_nodes_file`] must follow.
     pub(super) fn store(&mut self, changes: &NodesConf, engine: &Engine, now: UnixMillis) -> io::Result<()> {
         let is_due = self.len - self.table_len > self.table_len.max(MIN_CHANGES);
-        let is_valid = self.retry_at.is_none() && self.replacements == stored::replacements(engine);
+        let is_valid = self.retry_at.is_none() && self.replacements == engine.stored().replacements();
         let is_kept = is_valid && (self.len >= LARGE || (!is_due && changes.nodes.is_empty()));
         if !is_kept || self.append(&changes.policies).is_err() {
             return self.save(engine, now);
@@ -229,7 +229,7 @@ impl NodesFile {
 
     fn compact(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
         let Some(mut compaction) = self.compaction.take() else { return Ok(()) };
-        if compaction.walk.go_on(engine, |row| NodesConf::write_row(&mut compaction.rows, &row)) {
+        if compaction.walk.go_on(engine.stored(), |row| NodesConf::write_row(&mut compaction.rows, &row)) {
             self.compaction = Some(compaction);
             Ok(())
         } else if self.check_untouched().is_ok() {

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use super::logging::LogFile;
 use super::loop_cpu::LoopCpu;
 use crate::admin::{CommandStats, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
-use crate::command::{COMMANDS, CommandSpec, Flags};
+use crate::command::Flags;
+use crate::command::internal::{COMMANDS, CommandSpec};
 use crate::config::{Configuration, SettingSet};
 use crate::types::{Args, UnixMillis};
 

@@ -4,7 +4,8 @@ use std::net::Shutdown;
 
 use super::handed::Leaving;
 use super::server::Server;
-use crate::engine::{ClientId, Input};
+use crate::engine::ClientId;
+use crate::engine::internal::Input;
 use crate::types::Millis;
 
 impl Server {

@@ -5,8 +5,9 @@ use super::nodes_file::NodesFile;
 use super::process::os_text;
 use super::server::Server;
 use super::sight;
-use crate::bus::{Message, NodesConf};
-use crate::engine::{Effect, Engine, Outgoing, Refusal, Reply};
+use crate::bus::NodesConf;
+use crate::bus::internal::Durability;
+use crate::engine::internal::{Effect, Engine, Outgoing, Refusal, Reply};
 use crate::types::UnixMillis;
 
 impl Server {
@@ -27,15 +28,13 @@ impl Server {
                 }
                 // Nor is another node told that tombstones are stored.
                 (Effect::Send { message: Outgoing::Other(message), .. }, _)
-                    if (has_saved && may_confirm_storage(message))
+                    if (has_saved && message.durability() == Durability::AfterLogAndNodeTable)
                         && (unsaved.is_some() || self.nodes_file.sync(&self.engine, self.now).is_err()) => {}
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
                     self.lookups.take_answer(*question, piece, self.now);
                 }
-                (Effect::Reply { client, reply: reply @ Reply::Refused(Refusal::OutOfMemory) }, _)
-                    if self.effects.explanation(reply).is_none() =>
-                {
+                (Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) }, _) => {
                     self.clients.reply_failure(*client, &self.out_of_memory_text(), acting);
                 }
                 (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
@@ -71,6 +70,8 @@ impl Server {
                 (Effect::OpenLink { link, address }, _) => self.bus.open_link(*link, *address, by),
                 (Effect::CloseLink { link }, _) => self.bus.close_link(*link, by),
                 (Effect::PeerFeatures { link, features }, _) => self.bus.set_features(*link, *features),
+                (Effect::WriteSegment(segment), _) => self.spill.writes.built.push(segment.clone()),
+                (Effect::CorruptBodyDropped, _) => self.spill.reads.corrupt += 1,
                 (Effect::SaveNodes(conf), _) => {
                     let saved = self.nodes_file.store_for(acting, conf, &self.engine, self.now);
                     if !conf.nodes.is_empty() {
@@ -99,9 +100,4 @@ impl NodesFile {
             format!("ERR error saving the cluster node config: {}", os_text(&error))
         })
     }
-}
-
-/// Whether a message may tell another node that tombstones are stored.
-fn may_confirm_storage(message: &Message<'_>) -> bool {
-    matches!(message, Message::Kept { question: 0, whole: true, .. })
 }

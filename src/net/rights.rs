@@ -8,9 +8,9 @@ use super::dispatch::Waiting;
 use super::server::Server;
 use super::sight;
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
-use crate::command::reply::refusal_text;
-use crate::command::{CommandError, CommandSpec};
-use crate::engine::{PolicyField, Refusal, Reply, Request, TopicRequest, stored};
+use crate::command::internal::{CommandError, CommandSpec, refusal_text};
+use crate::engine::internal::{Refusal, Reply, Request};
+use crate::engine::{PolicyField, TopicRequest};
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
 use crate::types::{Args, JobId, Span};
 
@@ -88,7 +88,7 @@ impl Server {
     ) -> Result<Request<'a>, Vec<u8>> {
         let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
         // A denial would tell that the job exists.
-        acl::needs(&request, &mut |need| {
+        acl::internal::needs(&request, &mut |need| {
             if let Need::Job(id, _) = need
                 && self.engine.queue_of(&id).is_none()
                 && self.judge_need(&user, &request, need).is_err()
@@ -108,7 +108,7 @@ impl Server {
             // A trace that does not tell its queue may be anybody's.
             *id = id.filter(|id| user.may_read(self.engine.queue_of(id).unwrap_or(b"*")));
         }
-        if let Request::Fenced(fenced) = &request
+        if let Request::Fenced(fenced, _) = &request
             && self.lookups.queue_of(&fenced.id, &self.engine).is_none()
         {
             return Err(refusal_text(self.refusal_of_token(fenced.id)).into_owned());
@@ -122,7 +122,7 @@ impl Server {
         let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
         self.judge(&user, request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
         let mut has_long_name = false;
-        acl::needs(request, &mut |need| {
+        acl::internal::needs(request, &mut |need| {
             has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
         });
         let only_removes = matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_));
@@ -135,7 +135,7 @@ impl Server {
 
     /// Why a command with a token fails for a job that no node has. The engine would forward the command unchecked.
     fn refusal_of_token(&mut self, id: JobId) -> Refusal {
-        match self.query(Request::Working { id: Some(id), lease: None }) {
+        match self.query(Request::Working { id: Some(id), lease: None, progress: None }) {
             Some(Reply::Refused(Refusal::Cancelled)) => Refusal::Cancelled,
             _ => Refusal::Stale,
         }
@@ -148,7 +148,7 @@ impl Server {
             user.may_run_named("addjob")?;
         }
         let mut outcome = Ok(());
-        acl::needs(request, &mut |need: Need<'_>| {
+        acl::internal::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
                 outcome = self.judge_need(user, request, need);
             }
@@ -183,7 +183,7 @@ impl Server {
             }
             // Dead letters go back to the queues that send theirs to this one.
             (Request::Move { from, .. }, Need::AllQueues) => {
-                let mut senders = stored::rows(&self.engine).filter(|row| {
+                let mut senders = self.engine.stored().rows().filter(|row| {
                     *row.field == *PolicyField::DeadQueue.name().as_bytes() && row.value == Some(from)
                 });
                 from.strip_suffix(b".dead").is_none_or(may_write) && senders.all(|row| may_write(&row.queue))

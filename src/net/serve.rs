@@ -3,8 +3,8 @@
 use super::client::{Closing, ReadEnd};
 use super::guard::STRANGER_HOLDS;
 use super::server::{READ_BUFFER, Server};
-use crate::command::{CommandSpec, resolve};
-use crate::engine::{Effort, effort};
+use crate::command::internal::{CommandSpec, resolve};
+use crate::engine::Effort;
 use crate::resp::{Next, RequestReader};
 use crate::types::Args;
 use crate::types::limits::MAX_QUERY_BUFFER;
@@ -217,11 +217,11 @@ impl Server {
                     return Ran::Held { at };
                 }
                 Ok(Next::Request { end }) => {
-                    let before = effort(&self.engine);
+                    let before = self.engine.effort();
                     self.execute(slot, reader.args(rest));
                     reader.finish();
                     at += end;
-                    let cost = effort(&self.engine).since(before).wrapping_add(REQUEST_EFFORT);
+                    let cost = self.engine.effort().since(before).wrapping_add(REQUEST_EFFORT);
                     budget.effort = budget.effort.saturating_sub(cost);
                 }
                 Ok(Next::NeedMore { keep }) => return Ran::NeedMore { at, keep },

@@ -31,9 +31,9 @@ use super::spill::Spill;
 use super::tls::Acceptor;
 use super::tokens::{self, Source};
 use crate::acl::{Right, Users};
-use crate::command::CommandTable;
+use crate::command::internal::CommandTable;
 use crate::config::Configuration;
-use crate::engine::{Control, Effects, Engine, Input};
+use crate::engine::internal::{Control, Effects, Engine, Input};
 use crate::types::{Millis, UnixMillis};
 
 /// Everything that runs on the loop's thread.
@@ -145,7 +145,7 @@ impl Server {
         let now = parts.clock.tick();
         let mut bus = Bus::new(now);
         bus.note_restore(&parts.config);
-        bus.members.update(&crate::engine::stored::node_table(&parts.engine));
+        bus.members.update(&parts.engine.stored().node_table());
         Ok(Server {
             poll: parts.poll,
             listeners: parts.listeners,
@@ -155,7 +155,7 @@ impl Server {
             clock: parts.clock,
             now,
             engine: parts.engine,
-            effects: Effects::appending_policies().with_reply_limit(client_budget(&parts.config)),
+            effects: Effects::new().with_reply_limit(client_budget(&parts.config)),
             clients: Clients::default(),
             bus,
             commands: parts.commands,
@@ -212,9 +212,7 @@ impl Server {
 
     fn prepare_to_stop(&mut self) {
         if self.aof.load.is_none() {
-            self.effects.clear();
-            crate::engine::prepare_to_stop(&mut self.engine, self.now, &mut self.effects);
-            self.perform(u32::MAX);
+            self.step(Input::Control(Control::Shutdown), u32::MAX);
             self.flush_dirty();
         }
     }

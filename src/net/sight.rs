@@ -4,9 +4,8 @@
 //! what belongs to others. An ID proves no right: that of a job with a key follows from queue and key.
 
 use crate::acl::{Need, Right, User};
-use crate::engine::{
-    Engine, JobEnd, OnceAdded, QConf, Refusal, Reply, Request, ScheduleDetails, TopicRequest,
-};
+use crate::engine::internal::{Engine, Refusal, Reply, Request};
+use crate::engine::{JobEnd, OnceAdded, QConf, ScheduleDetails, TopicRequest};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
 

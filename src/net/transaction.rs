@@ -3,7 +3,8 @@
 use super::client::{Closing, ReplyMode, Transaction};
 use super::dispatch::Waiting;
 use super::server::Server;
-use crate::command::{CommandError, CommandSpec, Flags, Runs};
+use crate::command::Flags;
+use crate::command::internal::{CommandError, CommandSpec, Runs};
 use crate::resp::write;
 use crate::types::{Args, Span};
 

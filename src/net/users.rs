@@ -10,7 +10,8 @@ use super::durable;
 use super::process::os_text;
 use super::server::Server;
 use crate::acl::{Users, migrate_file_users};
-use crate::engine::{Control, Input, UserRules, UsersChange, stored};
+use crate::engine::internal::{Control, Input};
+use crate::engine::{UserRules, UsersChange};
 
 impl Server {
     /// At the start: the users of the node table, and what somebody has edited in `aclfile` since this node last saw it. A line
@@ -19,9 +20,13 @@ impl Server {
         self.adopt_users();
         if self.config.aclfile.is_some() {
             let (text, file) = self.read_users()?;
-            let mut edits = difference(self.engine.users_in_file(), &file);
-            migrate_file_users(&text, self.engine.users_in_file(), &self.users, &mut edits.set);
-            self.submit_users(UsersChange { file: Some(file), yields: !self.engine.knows_users(), ..edits })?;
+            let mut edits = difference(self.engine.stored().users_in_file(), &file);
+            migrate_file_users(&text, self.engine.stored().users_in_file(), &self.users, &mut edits.set);
+            self.submit_users(UsersChange {
+                file: Some(file),
+                yields: !self.engine.stored().knows_users(),
+                ..edits
+            })?;
         }
         for user in self.users.iter().filter(|user| user.has_earlier_read_category()) {
             tracing::warn!(
@@ -65,7 +70,7 @@ impl Server {
     /// Takes the users that the engine has, if they have changed.
     #[inline]
     pub(super) fn follow_users(&mut self) {
-        if self.users_version != self.engine.users_version() {
+        if self.users_version != self.engine.stored().users_version() {
             self.adopt_users();
         }
     }
@@ -73,15 +78,15 @@ impl Server {
     #[cold]
     fn adopt_users(&mut self) {
         let earlier_default = Arc::clone(self.users.default_user());
-        self.users_version = self.engine.users_version();
-        for (name, rules) in stored::take_changed_users(&mut self.engine) {
+        self.users_version = self.engine.stored().users_version();
+        for (name, rules) in self.engine.take_changed_users() {
             self.users.adopt_user(&name, rules.as_deref());
         }
         self.rights_changed(&earlier_default);
     }
 
     fn submit_users(&mut self, change: UsersChange) -> Result<(), String> {
-        if !self.engine.has_room_for_users(&change.set) {
+        if !self.engine.stored().has_room_for_users(&change.set) {
             return Err("There is no room for more users, whose rules may take 4 MB in all".to_owned());
         }
         let changes = !change.set.is_empty() || !change.removed.is_empty();

@@ -4,25 +4,18 @@
 //! seconds and bytes; what only grows ends in `_total`. Every family is told at every scrape, so that a dashboard has
 //! no gaps; those per queue and per command have no samples while there is no queue, or no call.
 
-mod memory;
 mod node;
 mod process;
 mod queue;
-mod schedules;
-mod spill;
 mod text;
-mod tls;
 
 use std::fmt::Write as _;
 
 use super::info::InfoSource;
-pub(crate) use memory::memory_metrics;
+use crate::types::UnixMillis;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
-pub(crate) use schedules::schedule_metrics;
-pub(crate) use spill::spill_metrics;
 use text::Samples;
-pub(crate) use tls::tls_metrics;
 
 /// What a family counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,15 +43,19 @@ pub struct Metric {
 
 /// What the metrics of a node are made of.
 #[derive(Clone, Debug)]
-pub struct MetricsSource<'a> {
+pub(crate) struct MetricsSource<'a> {
     /// What INFO tells.
-    pub info: InfoSource<'a>,
+    pub(crate) info: InfoSource<'a>,
     /// Whether this node is leaving its cluster.
-    pub leaving: bool,
+    pub(crate) leaving: bool,
     /// The nodes of the cluster by their state as this node sees it.
-    pub nodes: NodeCounts,
+    pub(crate) nodes: NodeCounts,
     /// What serving HTTP has cost.
-    pub http: &'a HttpFacts,
+    pub(crate) http: &'a HttpFacts,
+    /// How often the job of a schedule was refused.
+    pub(crate) refused_scheduled_jobs: u64,
+    /// When the certificate in use expires.
+    pub(crate) certificate_expiry: Option<UnixMillis>,
 }
 
 /// The nodes of the cluster by their state as this node sees it, itself included.
@@ -91,17 +88,13 @@ pub struct HttpFacts {
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
-    node.chain([memory::PARTS, memory::EVICTED_RESULTS, schedules::REFUSED, tls::EXPIRY])
-        .chain(spill::FAMILIES.iter().map(|family| family.metric))
-        .chain(process)
-        .chain(queue::FAMILIES.iter().map(|family| family.metric))
-        .chain([DEAD_LETTER_QUEUE])
+    node.chain(process).chain(queue::FAMILIES.iter().map(|family| family.metric)).chain([DEAD_LETTER_QUEUE])
 }
 
 /// The metrics of the node.
-pub fn node_metrics(source: &MetricsSource<'_>) -> String {
+pub(crate) fn node_metrics(source: &MetricsSource<'_>) -> String {
     let mut text = String::with_capacity(16 * 1024);
-    for family in &node::FAMILIES {
+    for family in node::FAMILIES {
         head(&family.metric, &mut text);
         (family.samples)(source, &mut Samples::new(family.metric.name, &mut text));
     }

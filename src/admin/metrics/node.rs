@@ -3,6 +3,7 @@
 use super::text::Samples;
 use super::{Metric, MetricKind, MetricsSource, family};
 use crate::admin::info::AofState;
+use crate::types::{SpillFacts, SpillState};
 
 pub(super) struct Family {
     pub(super) metric: Metric,
@@ -12,7 +13,8 @@ pub(super) struct Family {
 /// Bounds of the histogram of turns: powers of two from 32 µs to a second.
 const TURN_BOUND_BITS: std::ops::RangeInclusive<u32> = 5..=20;
 
-pub(super) const FAMILIES: [Family; 51] = [
+/// New families go at the end.
+pub(super) const FAMILIES: &[Family] = &[
     family!(Gauge "disque_build_info" ["version"]
         "Always 1; labelled with the server version.",
         |_, out| out.labelled(&[("version", env!("CARGO_PKG_VERSION"))], 1)),
@@ -197,7 +199,59 @@ pub(super) const FAMILIES: [Family; 51] = [
     family!(Gauge "disque_http_loop_max_seconds" [""]
         "Longest event loop stall caused by an HTTP request.",
         |source, out| out.float(source.http.longest_nanos as f64 / 1e9)),
+    family!(Gauge "disque_memory_part_bytes" ["part"]
+    "Memory counted against maxmemory, by use. The parts are the `mem_` fields of INFO.",
+    |source, out| {
+        let parts = source.info.memory_parts.unwrap_or_default().named();
+        parts.into_iter().for_each(|(part, bytes)| out.labelled(&[("part", part)], bytes));
+    }),
+    family!(Counter "disque_results_evicted_total" [""]
+        "Results evicted at maxmemory.",
+        |source, out| out.int(source.info.memory_parts.unwrap_or_default().evicted_results)),
+    family!(Counter "disque_scheduled_jobs_refused_total" [""]
+        "Attempts of this node to add a job for a schedule that were refused. `CRON GET` shows why.",
+        |source, out| out.int(source.refused_scheduled_jobs)),
+    family!(Gauge "disque_tls_certificate_expiry_timestamp_seconds" [""]
+        "When the certificate in use, or that of its issuer, expires, in seconds since 1970. No sample without TLS.",
+        |source, out| source.certificate_expiry.iter().for_each(|expiry| out.float(expiry.secs() as f64))),
+    family!(Gauge "disque_spill_blocked" [""]
+        "1 while no body can spill: `spill_status` is `full`, `disk-full` or `error`.",
+        |source, out| out.int(u64::from(!matches!(spill(source).state, SpillState::Off | SpillState::Ok)))),
+    family!(Gauge "disque_spill_bodies" [""]
+        "Jobs and retained jobs whose bodies are on disk.",
+        |source, out| out.int(spill(source).bodies)),
+    family!(Gauge "disque_spill_live_bytes" [""]
+        "Bytes of segments that these need.",
+        |source, out| out.int(spill(source).live_bytes)),
+    family!(Gauge "disque_spill_disk_bytes" [""]
+        "Size of all segments.",
+        |source, out| out.int(spill(source).disk_bytes)),
+    family!(Gauge "disque_spill_max_bytes" [""]
+        "The limit for that size.",
+        |source, out| out.int(spill(source).max_bytes)),
+    family!(Counter "disque_spill_written_bytes_total" [""]
+        "Bytes written to segments.",
+        |source, out| out.int(spill(source).written_bytes)),
+    family!(Counter "disque_spill_reads_total" [""]
+        "Reads of spilled bodies.",
+        |source, out| out.int(spill(source).reads)),
+    family!(Counter "disque_spill_cached_reads_total" [""]
+        "Those that the page cache served without waiting.",
+        |source, out| out.int(spill(source).cached_reads)),
+    family!(Gauge "disque_spill_pending_reads" [""]
+        "Reads that wait for the disk.",
+        |source, out| out.int(spill(source).pending_reads)),
+    family!(Counter "disque_spill_read_errors_total" [""]
+        "Reads that the system refused.",
+        |source, out| out.int(spill(source).read_errors)),
+    family!(Counter "disque_spill_corrupt_bodies_total" [""]
+        "Copies of jobs dropped because their bodies were corrupt.",
+        |source, out| out.int(spill(source).corrupt_bodies)),
 ];
+
+fn spill(source: &MetricsSource<'_>) -> SpillFacts {
+    source.info.spill.unwrap_or_default()
+}
 
 fn jobs(source: &MetricsSource<'_>, out: &mut Samples<'_>) {
     let jobs = source.info.jobs.unwrap_or_default();

@@ -39,9 +39,18 @@ fn answer() -> String {
             traffic: &bus,
         },
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
+        memory_parts: None,
+        spill: None,
     };
     let http = HttpFacts { requests: vec![(200, 3)], ..HttpFacts::default() };
-    let source = MetricsSource { info, leaving: false, nodes: NodeCounts::default(), http: &http };
+    let source = MetricsSource {
+        info,
+        leaving: false,
+        nodes: NodeCounts::default(),
+        http: &http,
+        refused_scheduled_jobs: 1,
+        certificate_expiry: Some(UnixMillis(1_800_000_000_000)),
+    };
     let process = ProcessFacts {
         cpu_micros: 1_500_000,
         resident_bytes: Some(1),
@@ -57,10 +66,6 @@ fn answer() -> String {
         ..QueueMetrics::default()
     };
     node_metrics(&source)
-        + &memory_metrics(&crate::types::MemoryParts::default())
-        + &schedule_metrics(1)
-        + &tls_metrics(Some(crate::types::UnixMillis(1_800_000_000_000)))
-        + &spill_metrics(&crate::types::SpillFacts::default())
         + &process_metrics(&process)
         + &queue_metrics(&[queue], Some(&QueueMetrics::default()))
         + &dead_letter_queue_metrics(["failed"].into_iter())

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::super::error::{BatchFault, BusError};
+use super::super::extension::{self, CARRIER};
 use super::super::header::HEADER_LEN;
 use super::super::message::{
     Counts, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, Totals, flag as frame_flag, kind,
@@ -18,17 +19,21 @@ use crate::types::{
 /// The messages of a batch that were not given out yet. Total over any bytes. After an error there are none, unless the
 /// faulty message had its length in front.
 #[derive(Clone, Debug)]
-pub(in crate::bus) struct Entries<'a> {
+pub(crate) struct Entries<'a> {
     rest: &'a [u8],
     /// Length of the frame.
     end: usize,
     now: UnixMillis,
+    /// Whether the messages inside a carrier are given out, instead of the carrier.
+    pub(in crate::bus) unpacks: bool,
+    /// The unread rows of the carrier with which `rest` begins, if it was read in part.
+    rows: &'a [u8],
 }
 
 impl<'a> Entries<'a> {
     /// The messages in what follows the header of a frame that arrives now.
-    pub(in crate::bus) fn new(bytes: &'a [u8], now: UnixMillis) -> Entries<'a> {
-        Entries { rest: bytes, end: HEADER_LEN + bytes.len(), now }
+    pub(crate) fn new(bytes: &'a [u8], now: UnixMillis) -> Entries<'a> {
+        Entries { rest: bytes, end: HEADER_LEN + bytes.len(), now, unpacks: true, rows: &[] }
     }
 }
 
@@ -86,21 +91,60 @@ impl<'a> Entries<'a> {
     /// The message with its length in front that begins `input`; none if this node does not know its kind.
     fn next_with_length(&mut self, mut input: Input<'a>, at: usize) -> Option<Result<Message<'a>, BusError>> {
         // Until the length is read, nobody knows where the next message begins.
-        self.rest = &[];
+        let entry = std::mem::take(&mut self.rest);
         let (kind, message) = match input.split_off_message() {
             Ok((kind, mut inside)) => {
                 self.rest = input.rest;
+                if kind == kind::KEPT
+                    && let Some(mut rows) = self.carried_rows(inside.clone())
+                {
+                    let message = extension::unpack(&mut rows);
+                    self.rows = rows.0.rest;
+                    if !self.rows.is_empty() {
+                        self.rest = entry;
+                    }
+                    return message.map(Ok);
+                }
                 (kind, inside.message_with_length(kind).transpose()?)
             }
             Err(fault) => (kind::WITH_LENGTH, Err(fault)),
         };
         Some(message.map_err(|fault| BusError::InBatch { kind, at, fault }))
     }
+
+    /// The unread rows of a KEPT message, if it is a well-formed carrier.
+    fn carried_rows(&self, mut kept: Input<'a>) -> Option<Rows<'a>> {
+        if !self.rows.is_empty() {
+            return Some(Rows(Input { rest: self.rows, ..kept }));
+        }
+        let (question, [_whole]) = (kept.number(u64::MAX).ok()?, kept.array().ok()?);
+        if question != CARRIER || !self.unpacks {
+            return None;
+        }
+        let mut rows = Rows(kept.clone());
+        while !rows.0.rest.is_empty() {
+            rows.next()?;
+        }
+        Some(Rows(kept))
+    }
+}
+
+/// The rows of a KEPT message.
+#[derive(Clone)]
+struct Rows<'a>(Input<'a>);
+
+impl<'a> Iterator for Rows<'a> {
+    type Item = (JobId, &'a [u8]);
+
+    fn next(&mut self) -> Option<(JobId, &'a [u8])> {
+        Some((self.0.job_id().ok()?, self.0.name("kept job").ok()?))
+    }
 }
 
 type Taken<T> = Result<T, BatchFault>;
 
 /// What is left while a message is taken.
+#[derive(Clone)]
 struct Input<'a> {
     rest: &'a [u8],
     now: UnixMillis,

@@ -1,6 +1,7 @@
 //! Messages into a batch.
 
 use super::super::encode::{count_flags, pause_bits};
+use super::super::extension;
 use super::super::header::Features;
 use super::super::message::{MAX_JOBS, Message, Notice, Totals, flag as frame_flag, kind};
 use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
@@ -10,7 +11,7 @@ use crate::types::{Form, JobId, JobImage, JobSearch, NodeId, PolicyRow, QueueFig
 
 /// Appends a message for a peer with these features; not one of those that only go as frames of their own.
 #[inline]
-pub(in crate::bus) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
+pub(crate) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
         Message::Notice { job, notice } => encode_notice(*job, *notice, out),
         Message::ReplJob { job, no_reply } => {
@@ -178,7 +179,7 @@ fn encode_about_jobs(message: &Message<'_>, peer: Features, now: UnixMillis, out
             put_key_answer(*answer, out);
             job.iter().for_each(|job| encode_job(job, peer, now, out));
         }),
-        _ => unreachable!("the callers encode {} themselves", message.name()),
+        _ => encode_rare(&extension::pack(message).expect("the callers encode all others"), peer, now, out),
     }
 }
 

@@ -98,8 +98,9 @@
 mod decode;
 mod encode;
 
-pub(super) use decode::Entries;
-pub(super) use encode::{encode, encode_your_jobs, put_with_length};
+pub(crate) use decode::Entries;
+pub(crate) use encode::encode;
+pub(super) use encode::{encode_your_jobs, put_with_length};
 
 /// Where the flags of a message begin.
 const FLAG_SHIFT: u32 = 5;

@@ -2,7 +2,8 @@
 //!
 //! Their order is frozen: some libraries read them by position. New fields may only be added at the end.
 
-use crate::engine::{Effects, GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
+use crate::engine::internal::Effects;
+use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, Pairs};
 use crate::types::{Body, Millis, NodeId, QueueFigures, UnixMillis};
@@ -63,11 +64,11 @@ fn job_with(
     write::bulk(bytes, b"body");
     match &job.body {
         None if let Some(body) = effects.shown_body(&job.id).filter(|_| job.queue.is_some()) => {
-            super::spilled_bulk(body, out)
+            super::encoding::spilled_bulk(body, out)
         }
         None => write::null(bytes, protocol),
         Some(Body::Small(body)) => write::bulk(bytes, body),
-        Some(Body::Shared(body)) => super::shared_bulk(body, out),
+        Some(Body::Shared(body)) => super::encoding::shared_bulk(body, out),
     }
     for (row, value) in job.extras.known() {
         write::bulk(out.bytes_mut(), row.name.as_bytes());

@@ -7,18 +7,18 @@
 //! What is answered often is written straight into the output; long bodies are not copied on their way.
 
 mod details;
-mod refusal;
+pub(super) mod encoding;
+pub(super) mod refusal;
 
 use std::net::IpAddr;
 
+#[cfg(not(test))]
+pub use crate::compat::command::{encode, refusal_text};
 pub(crate) use details::job_and_worker_with;
 pub use details::{WorkerFacts, job_and_worker};
-pub use refusal::refusal_text;
+pub(crate) use encoding::hello;
 
-use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
-use crate::resp::{Output, Protocol, Value, write};
-use crate::types::extras::{ENDED, GROUP, RESULT, TOKEN};
-use crate::types::{Body, JobId, NodeId, PendingBody};
+use crate::resp::Protocol;
 
 /// What the encoding of a reply depends on beside the reply.
 #[derive(Clone, Copy, Debug)]
@@ -29,218 +29,6 @@ pub struct ReplyContext {
     pub local_ip: Option<IpAddr>,
     /// The port that this server listens on: what HELLO tells if the engine does not know it.
     pub port: u16,
-}
-
-/// Appends the reply to the output. Rows of jobs lie in the effects among which the reply stands.
-#[inline]
-pub fn encode(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &mut Output) {
-    let protocol = ctx.protocol;
-    let bytes = out.bytes_mut();
-    match reply {
-        Reply::JobId(id) => job_status(id, bytes),
-        Reply::JobIds(ids) => {
-            write::array(bytes, ids.len());
-            ids.iter().for_each(|id| job_id(id, bytes));
-        }
-        Reply::JobWithKey { id, is_new } => {
-            write::array(bytes, 2);
-            job_id(id, bytes);
-            write::bulk(bytes, if *is_new { b"new" } else { b"known" });
-        }
-        Reply::Int(n) => write::int(bytes, *n),
-        Reply::Jobs { rows, with } => jobs(effects, *rows, *with, protocol, out),
-        Reply::NoJob | Reply::NoSuchQueue => write::null_array(bytes, protocol),
-        Reply::NoSuchJob => write::null(bytes, protocol),
-        Reply::Ok => write::status(bytes, b"OK"),
-        Reply::Schedules(list) => {
-            write::array(bytes, list.len());
-            list.iter().for_each(|schedule| details::schedule(schedule).encode(protocol, bytes));
-        }
-        Reply::Schedule(schedule) => details::schedule(schedule).encode(protocol, bytes),
-        Reply::Ends(jobs) => ends(jobs, protocol, bytes),
-        Reply::Pause(state) => write::status(bytes, state.word().as_bytes()),
-        Reply::Words(rows) => {
-            write::array(bytes, rows.len());
-            for row in rows {
-                write::array(bytes, row.len());
-                row.iter().for_each(|word| write::bulk(bytes, word));
-            }
-        }
-        Reply::Leaving(leaving) => write::status(bytes, if *leaving { b"yes" } else { b"no" }),
-        Reply::Job(job) => details::job(job, effects, protocol, out),
-        Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
-        Reply::Queue(queue) => details::queue(queue).encode(protocol, bytes),
-        // Nobody who reads replies of commands has asked for it.
-        Reply::Piece { .. } => write::null(bytes, protocol),
-        Reply::Global(figures) => details::global(figures).encode(protocol, bytes),
-        Reply::QueueScan { cursor, queues } => {
-            scan_head(*cursor, queues.len(), bytes);
-            queues.iter().for_each(|queue| write::bulk(bytes, queue));
-        }
-        Reply::JobScan { cursor, jobs } => {
-            scan_head(*cursor, jobs.len(), bytes);
-            jobs.iter().for_each(|id| job_status(id, bytes));
-        }
-        Reply::JobScanAll { cursor, jobs } => {
-            scan_head(*cursor, jobs.len(), bytes);
-            jobs.iter().for_each(|job| details::job(job, effects, protocol, out));
-        }
-        Reply::Hello { me, nodes } => hello(me, nodes, &|_| None, ctx).encode(protocol, bytes),
-        Reply::NodeId(id) => write::bulk(bytes, &id.text()),
-        Reply::Nodes(conf) => {
-            // Clients read six words per line; what only the file knows is not for them.
-            let lines: String = conf.nodes.iter().map(|node| format!("{node}\n")).collect();
-            write::bulk(bytes, lines.as_bytes());
-        }
-        Reply::ClusterInfo(info) => write::bulk(bytes, cluster_info(info).as_bytes()),
-        Reply::Refused(refusal) => match effects.explanation(reply) {
-            Some(text) => write::error(bytes, text.as_bytes()),
-            None => write::error(bytes, &refusal_text(*refusal)),
-        },
-    }
-}
-
-/// GETJOB and QPEEK: queue, ID and body of each job, then its counters, its token and its extras for workers if asked for.
-fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut Output) {
-    let is_plain = with == With::default();
-    write::array(out.bytes_mut(), rows.len());
-    for row in effects.rows(rows) {
-        let bytes = out.bytes_mut();
-        if is_plain {
-            bytes.extend_from_slice(b"*3\r\n");
-        } else {
-            let extras = if with.extras { details::extras_for_workers().count() } else { 0 };
-            write::array(bytes, 3 + 2 * (2 * usize::from(with.counters) + usize::from(with.token) + extras));
-        }
-        write::bulk(bytes, effects.queue(row));
-        job_id(&row.id, bytes);
-        match (effects.pending_body(row), effects.body(row)) {
-            (Some(body), _) => spilled_bulk(body, out),
-            (None, BodyRef::Inline(body)) => write::bulk(bytes, body),
-            (None, BodyRef::Shared(body)) => shared_bulk(body, out),
-        }
-        if is_plain {
-            continue;
-        }
-        if with.counters {
-            let bytes = out.bytes_mut();
-            write::bulk(bytes, b"nacks");
-            write::int(bytes, i64::from(row.nacks));
-            write::bulk(bytes, b"additional-deliveries");
-            write::int(bytes, i64::from(row.additional_deliveries));
-        }
-        if with.token {
-            write::bulk(out.bytes_mut(), b"token");
-            let attempt = 1 + i64::from(row.nacks) + i64::from(row.additional_deliveries);
-            let extras = effects.extras(row);
-            let token = extras.integer(TOKEN).filter(|_| extras.get(GROUP).is_some());
-            write::int(out.bytes_mut(), token.unwrap_or(attempt));
-        }
-        if with.extras {
-            let extras = effects.extras(row);
-            for row in details::extras_for_workers() {
-                write::bulk(out.bytes_mut(), row.name.as_bytes());
-                details::extra(row, extras.get(row.tag).unwrap_or_default())
-                    .encode(protocol, out.bytes_mut());
-            }
-        }
-    }
-}
-
-/// WAITJOB: for each job its ID, `done`, `open` or `unknown`, why it ended, and its result.
-fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
-    write::array(out, jobs.len());
-    for (id, end) in jobs {
-        let (word, outcome) = match end {
-            JobEnd::Ended(outcome) => ("done", Some(outcome)),
-            JobEnd::Open => ("open", None),
-            JobEnd::Unknown => ("unknown", None),
-        };
-        write::array(out, 4);
-        job_id(id, out);
-        write::bulk(out, word.as_bytes());
-        for tag in [ENDED, RESULT] {
-            match outcome.and_then(|outcome| outcome.get(tag)) {
-                Some(value) => write::bulk(out, value),
-                None => write::null(out, protocol),
-            }
-        }
-    }
-}
-
-/// A job ID as a status: one piece of fixed length, appended at once.
-fn job_status(id: &JobId, out: &mut Vec<u8>) {
-    let mut status = *b"+----------------------------------------\r\n";
-    status[1..][..JobId::TEXT_LEN].copy_from_slice(&id.text());
-    out.extend_from_slice(&status);
-}
-
-/// The same as a string, as it stands in every job that is handed out.
-fn job_id(id: &JobId, out: &mut Vec<u8>) {
-    let mut string = *b"$40\r\n----------------------------------------\r\n";
-    string[5..][..JobId::TEXT_LEN].copy_from_slice(&id.text());
-    out.extend_from_slice(&string);
-}
-
-/// A bulk string whose bytes are not copied.
-fn shared_bulk(body: &std::sync::Arc<Vec<u8>>, out: &mut Output) {
-    write::bulk_header(out.bytes_mut(), body.len());
-    out.push_shared(body.clone());
-    out.bytes_mut().extend_from_slice(b"\r\n");
-}
-
-/// A bulk string whose bytes may still be on their way from the disk.
-#[inline(never)]
-fn spilled_bulk(body: &PendingBody, out: &mut Output) {
-    if let Some(bytes) = body.bytes().filter(|bytes| bytes.len() < Body::SHARED_FROM) {
-        return write::bulk(out.bytes_mut(), bytes);
-    }
-    write::bulk_header(out.bytes_mut(), body.wanted());
-    out.push_spilled(body.clone());
-    out.bytes_mut().extend_from_slice(b"\r\n");
-}
-
-/// What stands before the elements of a scan: the cursor, then how many elements follow.
-fn scan_head(cursor: u64, len: usize, out: &mut Vec<u8>) {
-    write::array(out, 2);
-    write::bulk(out, cursor.to_string().as_bytes());
-    write::array(out, len);
-}
-
-/// Every node has exactly four elements, all of them bulk strings: libraries check it.
-pub(crate) fn hello<'a>(
-    me: &NodeId,
-    nodes: &[HelloNode],
-    hostname: &dyn Fn(&NodeId) -> Option<&'a str>,
-    ctx: &ReplyContext,
-) -> Value {
-    let mut items = vec![Value::Int(1), node_id(me)];
-    items.extend(nodes.iter().map(|node| {
-        // Where this node is, the client knows best. Another one without an address is nowhere.
-        let myself = node.id == *me;
-        let known = node.ip.or(ctx.local_ip.filter(|_| myself));
-        let ip = known.map_or(String::new(), |ip| ip.to_canonical().to_string());
-        let port = if myself && node.ip.is_none() && node.port == 0 { ctx.port } else { node.port };
-        let host = hostname(&node.id).filter(|_| myself || node.ip.is_some()).map_or(ip, str::to_owned);
-        let texts = [host, port.to_string(), node.priority.to_string()];
-        let fields = texts.into_iter().map(|text| Value::Bulk(text.into_bytes()));
-        Value::Array(std::iter::once(node_id(&node.id)).chain(fields).collect())
-    }));
-    Value::Array(items)
-}
-
-fn node_id(id: &NodeId) -> Value {
-    Value::Bulk(id.text().to_vec())
-}
-
-fn cluster_info(info: &ClusterInfo) -> String {
-    let ClusterInfo { known_nodes, reachable_nodes, size, messages_sent, messages_received, .. } = info;
-    let state = info.state();
-    format!(
-        "cluster_state:{state}\r\ncluster_known_nodes:{known_nodes}\r\ncluster_reachable_nodes:{reachable_nodes}\r\n\
-         cluster_size:{size}\r\ncluster_stats_messages_sent:{messages_sent}\r\n\
-         cluster_stats_messages_received:{messages_received}\r\n"
-    )
 }
 
 #[cfg(test)]

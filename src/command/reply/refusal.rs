@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use crate::engine::Refusal;
+use crate::engine::internal::{PartialCause, Refusal};
+use crate::types::counted;
 
 const NO_MEMBER: &str = "NOREPL No other node of the cluster accepts this one as a member, and no worker there would get the job; \
                          the log says why";
@@ -21,32 +22,35 @@ const TOO_MANY_MOVES: &str = "ERR The jobs of 100 queues are being moved already
 const TOO_MANY_REPLAYS: &str =
     "ERR 100 queues are being replayed already; wait until one is done, or stop one with REPLAY queue STOP";
 const POLICIES_FULL: &str = "ERR There is no room for more values, which may take 4 MB in all; remove some with QCONF DEL, and if a node is down, start or forget it";
+const AT_MOST_ONCE_REPLICATED: &str =
+    "ERR With RETRY set to 0 please explicitly set  REPLICATE to 1 (at-most-once delivery)";
+const DELAY_NOT_BELOW_TTL: &str =
+    "ERR The specified DELAY is greater than TTL. Job refused since would never be delivered";
+const NOT_ENOUGH_NODES_LEAVING: &str = "NOREPL Not enough reachable nodes for the requested replication level, since I'm unable to \
+    hold a copy of the message for the following reason: I'm leaving the cluster";
+const NOT_ENOUGH_DISKS: &str = "NOREPL Not enough reachable nodes that can put the job on their disks, as SYNC asks for; \
+    turn their append-only files on with appendonly yes, or lower REPLICATE";
+const NO_FILE: &str = "ERR SYNC needs the append-only file, which is off at this node; turn it on with CONFIG SET appendonly yes";
+const RECORDS_TOO_LARGE: &str =
+    "OOM The AOF records of this command would exceed maxmemory; send fewer jobs at once";
+const FAN_OUT_TOO_LARGE: &str = "OOM The AOF records for the queues bound to this topic would exceed maxmemory; \
+                                 send smaller or fewer jobs, or bind fewer queues";
+const IS_REPLAYING: &str =
+    "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
 
 /// The text of a refusal, its first word included.
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
     let text = match refusal {
-        Refusal::AtMostOnceReplicated => {
-            "ERR With RETRY set to 0 please explicitly set  REPLICATE to 1 (at-most-once delivery)"
-        }
-        Refusal::DelayNotBelowTtl => {
-            "ERR The specified DELAY is greater than TTL. Job refused since would never be delivered"
-        }
+        Refusal::AtMostOnceReplicated => AT_MOST_ONCE_REPLICATED,
+        Refusal::DelayNotBelowTtl => DELAY_NOT_BELOW_TTL,
         Refusal::NotEnoughNodes => "NOREPL Not enough reachable nodes for the requested replication level",
-        Refusal::NotEnoughNodesLeaving => {
-            "NOREPL Not enough reachable nodes for the requested replication level, since I'm unable to \
-             hold a copy of the message for the following reason: I'm leaving the cluster"
-        }
+        Refusal::NotEnoughNodesLeaving => NOT_ENOUGH_NODES_LEAVING,
         Refusal::NoMember => NO_MEMBER,
         Refusal::NoMajority => NO_MAJORITY,
         Refusal::GroupUnconfirmed => GROUP_UNCONFIRMED,
         Refusal::Stale => STALE,
-        Refusal::NotEnoughDisks => {
-            "NOREPL Not enough reachable nodes that can put the job on their disks, as SYNC asks for; \
-             turn their append-only files on with appendonly yes, or lower REPLICATE"
-        }
-        Refusal::NoFile => {
-            "ERR SYNC needs the append-only file, which is off at this node; turn it on with CONFIG SET appendonly yes"
-        }
+        Refusal::NotEnoughDisks => NOT_ENOUGH_DISKS,
+        Refusal::NoFile => NO_FILE,
         Refusal::NotReplicated => {
             "NOREPL Timeout reached before replicating to the requested number of nodes"
         }
@@ -87,7 +91,32 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::TooManyHandshakes => {
             "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer"
         }
-        Refusal::UnknownNode(id) => return Cow::Owned(format!("ERR Unknown node {id}").into_bytes()),
+        Refusal::UnknownNode(id) => return owned(format!("ERR Unknown node {id}")),
+        Refusal::ReplyTooLarge => "ERR The reply would exceed maxmemory-clients; ask for less at once",
+        Refusal::RecordsTooLarge => RECORDS_TOO_LARGE,
+        Refusal::FanOutTooLarge => FAN_OUT_TOO_LARGE,
+        Refusal::IsReplaying => IS_REPLAYING,
+        Refusal::RetainedUnanswered(nodes) => return retained_unanswered(nodes),
+        Refusal::Partial { jobs, cause } => return partial(jobs, cause),
     };
     Cow::Borrowed(text.as_bytes())
+}
+
+fn retained_unanswered(nodes: u32) -> Cow<'static, [u8]> {
+    owned(format!("NOREPL {nodes} of the nodes did not answer, so retained jobs may be missing. Try again"))
+}
+
+fn partial(jobs: u64, cause: PartialCause) -> Cow<'static, [u8]> {
+    let cause = match cause {
+        PartialCause::Unanswered(nodes) => &format!("{} did not answer", counted(nodes, "node", "nodes")),
+        PartialCause::Busy => "a node is busy with too many such commands",
+        PartialCause::Refused => "a queue refuses dead letters: it is full, paused or short of memory",
+        PartialCause::Unreadable => "a node could not read spilled bodies",
+        PartialCause::Other => "a node left jobs out",
+    };
+    owned(format!("PARTIAL {} handled, but {cause}; repeat the command later", counted(jobs, "job", "jobs")))
+}
+
+fn owned(text: String) -> Cow<'static, [u8]> {
+    Cow::Owned(text.into_bytes())
 }

@@ -1,9 +1,14 @@
 use std::io::IoSlice;
 
+use super::encoding::encode_reply;
 use super::*;
 use crate::bus::{NodeFlags, NodeLine, NodesConf};
-use crate::engine::{JobDetails, JobState, Moved, PauseState, QueueDetails, Refusal};
-use crate::types::{Body, Comings, Ctime, EndReason, Ended, Extras, Millis, UnixMillis};
+use crate::engine::internal::{Effects, Refusal, Reply};
+use crate::engine::{
+    ClusterInfo, HelloNode, JobDetails, JobState, Moved, PauseState, QueueDetails, Rows, With,
+};
+use crate::resp::Output;
+use crate::types::{Body, Comings, Ctime, EndReason, Ended, Extras, JobId, Millis, NodeId, UnixMillis};
 
 const ID: &str = "D-da584d4c-nITAwKSg4Lm+fvdj4/V9fZLS-05a1";
 
@@ -28,7 +33,7 @@ fn sent(out: &Output) -> Vec<u8> {
 
 fn encoded(reply: &Reply, effects: &Effects, ctx: &ReplyContext) -> String {
     let mut out = Output::default();
-    encode(reply, effects, ctx, &mut out);
+    encode_reply(reply, effects, ctx, &mut out);
     let bytes = sent(&out);
     assert_decodes(&bytes, ctx.protocol);
     // Line ends as bars, so that expectations fit on lines.
@@ -124,7 +129,7 @@ fn a_long_body_is_sent_from_where_it_is() {
     assert!(encoded(&shown, &effects, &context(Protocol::Resp2)).ends_with(&bulk(&text)));
     for reply in [reply, shown] {
         let mut out = Output::default();
-        encode(&reply, &effects, &context(Protocol::Resp2), &mut out);
+        encode_reply(&reply, &effects, &context(Protocol::Resp2), &mut out);
         let mut slices = [IoSlice::new(&[]); 8];
         let used = out.slices(&mut slices);
         assert!(slices[..used].iter().any(|slice| slice.as_ptr() == block), "the body was copied");

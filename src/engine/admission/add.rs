@@ -4,7 +4,7 @@ use super::admit::{self, Spec};
 use super::origin::Origin;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::Reply;
+use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, AddJobs, Replication};
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, create};
@@ -57,8 +57,7 @@ pub(crate) fn add_jobs(
     }
     // The jobs share the name of their queue, but their records do not.
     if store.exceeds_log_limit(bodies.len() * model.queue.len()) {
-        let refusal = out.records_too_large();
-        return out.reply(client, refusal);
+        return out.reply(client, Reply::Refused(Refusal::RecordsTooLarge));
     }
     let batch = Some(usage);
     let draft = match admit::admit(store, replicator, Spec { batch, ..Spec::of(model) }, Origin::Client) {

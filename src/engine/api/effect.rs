@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use super::body::JobBody;
 use super::input::{ClientId, LinkId, PeerLinkId};
-use super::reply::{Refusal, Reply};
-use crate::aof::Record;
-use crate::bus::{Features, Message, NodesConf, Notice, Sibling};
-use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis, counted};
+use super::reply::Reply;
+use crate::aof::{NewSegment, Record};
+use crate::bus::internal::{Durability, Message};
+use crate::bus::{Features, NodesConf, Notice, Sibling};
+use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
 
 /// One thing to do. Effects stand in one list, and their order is part of the promise.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Effect {
     /// Answer a client's request.
     Reply {
@@ -24,7 +25,7 @@ pub enum Effect {
         /// The answer; rows of jobs lie in the [`Effects`] themselves.
         reply: Reply,
     },
-    /// Write the node table to disk, durably.
+    /// Store these changed rows durably, and the nodes if there are any. If `Stored::replacements` has changed, store all rows anew.
     SaveNodes(Box<NodesConf>),
     /// Connect to another node, and tell with [`Input::LinkUp`](crate::engine::Input::LinkUp) or
     /// [`Input::LinkDown`](crate::engine::Input::LinkDown) how it went.
@@ -54,6 +55,10 @@ pub enum Effect {
         /// What.
         message: Outgoing,
     },
+    /// Write a segment, and report the result as `SpillInput::Written`.
+    WriteSegment(Arc<NewSegment>),
+    /// Count a spilled body that was corrupt.
+    CorruptBodyDropped,
 }
 
 /// The link that a message goes out on.
@@ -108,28 +113,27 @@ pub enum Outgoing {
 }
 
 impl Outgoing {
-    /// Whether it tells another node that something is stored here, lets it forget what is stored here, hands it what must
-    /// not be here any more, or makes a holder of it that this node must go on knowing: then it must not leave before what
-    /// the step appends is as safe as the operator wants it.
-    pub fn is_promise(&self) -> bool {
+    /// What must be stored before it leaves.
+    #[inline]
+    pub fn durability(&self) -> Durability {
         match self {
-            Outgoing::Notice { job, notice: Notice::Enqueue { .. } } => !job.is_at_least_once(),
-            Outgoing::Notice { notice, .. } => {
-                matches!(notice, Notice::GotJob | Notice::GotAck { .. } | Notice::DelJob)
+            Outgoing::Notice { job, notice } => notice.durability(job),
+            // This node must go on knowing the holder that it makes.
+            Outgoing::ReplJob { late_holder: true, .. } | Outgoing::SyncJob { late_holder: true, .. } => {
+                Durability::AfterLog
             }
-            Outgoing::YourJobs { .. } => true,
-            Outgoing::ReplJob { late_holder, .. } | Outgoing::SyncJob { late_holder, .. } => *late_holder,
-            Outgoing::Other(message) => {
-                matches!(
-                    **message,
-                    Message::KeyIs { .. }
-                        | Message::GotJobs { .. }
-                        | Message::Group(_)
-                        | Message::Kept { question: 0, whole: true, .. }
-                )
+            Outgoing::ReplJob { .. } | Outgoing::SyncJob { .. } | Outgoing::ReplJobs { .. } => {
+                Durability::Immediate
             }
-            Outgoing::ReplJobs { .. } => false,
+            Outgoing::YourJobs { .. } => Message::YourJobs { jobs: Vec::new() }.durability(),
+            Outgoing::Other(message) => message.durability(),
         }
+    }
+
+    /// Whether it must not leave before what the step appends is as safe as the operator wants it.
+    #[inline]
+    pub fn is_promise(&self) -> bool {
+        self.durability() != Durability::Immediate
     }
 }
 
@@ -187,9 +191,7 @@ pub struct Effects {
     nodes: Vec<NodeId>,
     bytes: Vec<u8>,
     appended: Appended,
-    /// Error texts that say more than their refusals, by position in the list.
-    explanations: Vec<(usize, String)>,
-    appends_policies: bool,
+    has_whole_tables: bool,
     reply_size: limit::ReplySize,
     /// `None` unless the step needs reads.
     spilled: Option<Box<spilled::SpilledBodies>>,
@@ -297,14 +299,13 @@ impl Effects {
         Effects::default()
     }
 
-    /// The same for a driver that appends changed policies to the stored table. Its [`Effect::SaveNodes`] have only the
-    /// changed rows, and no nodes unless those must be stored. `stored.rs` has the rest.
-    pub(crate) fn appending_policies() -> Effects {
-        Effects { appends_policies: true, ..Effects::default() }
+    /// The same for a driver that rewrites the whole table: its [`Effect::SaveNodes`] have all nodes and all rows.
+    pub fn with_whole_tables() -> Effects {
+        Effects { has_whole_tables: true, ..Effects::default() }
     }
 
     pub(crate) fn appends_policies(&self) -> bool {
-        self.appends_policies
+        !self.has_whole_tables
     }
 
     /// The effects in order.
@@ -321,7 +322,6 @@ impl Effects {
     pub fn clear(&mut self) {
         const KEEP_BYTES: usize = 1 << 20;
         self.list.clear();
-        self.explanations.clear();
         self.rows.clear();
         self.images.clear();
         self.siblings.clear();
@@ -367,7 +367,7 @@ impl Effects {
     }
 
     /// A message as the codec takes it.
-    pub fn message<'a>(&'a self, outgoing: &'a Outgoing) -> Message<'a> {
+    pub fn message<'a>(&'a self, outgoing: &Outgoing) -> Message<'a> {
         match outgoing {
             Outgoing::Notice { job, notice } => Message::Notice { job: *job, notice: *notice },
             Outgoing::ReplJob { image, no_reply, .. } => {
@@ -547,26 +547,6 @@ impl Effects {
         let start = u32::try_from(self.bytes.len()).expect("one step yields less than 4 GiB of small bodies");
         self.bytes.extend_from_slice(bytes);
         Range { start, len: bytes.len() as u32 }
-    }
-
-    /// Refuses a request with an error text of its own. [`Refusal`] is closed to new variants, so `why` is the nearest one.
-    pub(crate) fn refuse(&mut self, client: ClientId, why: Refusal, text: String) {
-        self.explanations.push((self.list.len(), text));
-        self.reply(client, Reply::Refused(why));
-    }
-
-    /// Tells a client that its command has handled so many jobs, and may have left others out.
-    pub(crate) fn refuse_partial(&mut self, client: ClientId, jobs: u64, cause: &str) {
-        let jobs = counted(jobs, "job", "jobs");
-        let text = format!("PARTIAL {jobs} handled, but {cause}; repeat the command later");
-        self.refuse(client, Refusal::NotEnoughNodes, text);
-    }
-
-    /// The error text of a refusal among these effects, if it has one of its own.
-    pub(crate) fn explanation(&self, refusal: &Reply) -> Option<&str> {
-        let is_it =
-            |at: usize| matches!(&self.list[at], Effect::Reply { reply, .. } if std::ptr::eq(reply, refusal));
-        self.explanations.iter().find(|(at, _)| is_it(*at)).map(|(_, text)| text.as_str())
     }
 }
 

@@ -6,8 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 use super::effect::JobRow;
 use super::request::Request;
 use super::settings::EngineSettings;
-use crate::bus::{Header, Message};
-use crate::types::JobId;
+use super::spill::SpillInput;
+use crate::bus::internal::Message;
+use crate::bus::{Header, Notice};
+use crate::types::{JobId, NodeId};
 
 /// A client connection as the engine sees it. Never reused, so that a stale one hits nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -102,6 +104,15 @@ pub enum Input<'a> {
         /// What.
         message: Message<'a>,
     },
+    /// Consecutive notices of one frame. Most messages are notices, and a step of its own costs more than most of them.
+    Notices {
+        /// Who says them.
+        sender: &'a NodeId,
+        /// What, in order.
+        notices: &'a [(JobId, Notice)],
+    },
+    /// Something about spilled bodies.
+    Spill(SpillInput<'a>),
     /// The operator or the shell changes something.
     Control(Control),
 }
@@ -133,6 +144,19 @@ pub enum Control {
     /// not in a cluster with them. The ports are those for clients. They take the place of those told before; CLUSTER
     /// RESET drops them.
     Seeds(Vec<SocketAddr>),
+    /// The seeds that [`Control::Seeds`] cannot name.
+    UnresolvedSeeds(UnresolvedSeeds),
+    /// The driver is about to stop the process on purpose. The other nodes are told what they must know in its absence.
+    Shutdown,
+}
+
+/// The names of `cluster-seeds` whose addresses are not known.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UnresolvedSeeds {
+    /// How many.
+    pub count: u16,
+    /// Some have not been looked up yet.
+    pub is_pending: bool,
 }
 
 /// Whether steps write records, and what can be promised about them.

@@ -1,7 +1,6 @@
 //! The vocabulary of the engine's contract: inputs, requests, replies, effects, settings and policies.
 
 pub(crate) mod body;
-pub(crate) mod context;
 pub(crate) mod effect;
 pub(crate) mod input;
 pub(crate) mod policy;

@@ -13,7 +13,7 @@ use crate::types::{
 };
 
 /// The answer to one request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Reply {
     /// Done.
     Ok,
@@ -408,13 +408,45 @@ pub enum Refusal {
     ForgetMyself,
     /// CLUSTER FORGET of a node that is not in the table.
     UnknownNode(NodeId),
+    /// The reply would exceed `maxmemory-clients`.
+    ReplyTooLarge,
+    /// The records of a command would exceed `maxmemory`.
+    RecordsTooLarge,
+    /// The same for the records of the jobs that a topic would make.
+    FanOutTooLarge,
+    /// REPLAY is at work on this queue already.
+    IsReplaying,
+    /// QREAD: so many nodes did not answer.
+    RetainedUnanswered(u32),
+    /// A command may have left jobs out.
+    Partial {
+        /// How many it has handled.
+        jobs: u64,
+        /// Why not all.
+        cause: PartialCause,
+    },
+}
+
+/// Why a command on many jobs may have left some out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartialCause {
+    /// So many nodes did not answer.
+    Unanswered(u32),
+    /// A node runs too many such commands.
+    Busy,
+    /// A queue refuses dead letters.
+    Refused,
+    /// A node could not read spilled bodies.
+    Unreadable,
+    /// A cause that a later version knows.
+    Other,
 }
 
 impl Refusal {
     /// In a few words, why a job was not admitted: for the status of a task that will try again.
     pub(crate) fn reason(self) -> &'static str {
         match self {
-            Refusal::OutOfMemory => "out of memory",
+            Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",
             Refusal::Paused => "the queue is paused",
             Refusal::QueueFull | Refusal::QueueTooLong => "the queue is full",
             Refusal::TenantFull | Refusal::TenantTooFast => "the tenant is over its quota",

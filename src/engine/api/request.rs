@@ -34,8 +34,8 @@ pub enum Request<'a> {
     GetByPattern(Box<GetByPattern<'a>>),
     /// WAITJOB.
     WaitJob(WaitJob<'a>),
-    /// ACKJOB, NACK or WORKING with TOKEN.
-    Fenced(Box<Fenced<'a>>),
+    /// ACKJOB, NACK or WORKING with TOKEN, and the text of WORKING's PROGRESS.
+    Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
     AckJob {
         /// The jobs.
@@ -76,6 +76,8 @@ pub enum Request<'a> {
         id: Option<JobId>,
         /// How much time, if not another retry period.
         lease: Option<Millis>,
+        /// The text of PROGRESS.
+        progress: Option<Box<[u8]>>,
     },
     /// SHOW: everything about one job. `None` is a well-shaped ID that no job can have.
     Show {

@@ -1,6 +1,30 @@
 //! What the driver and the engine tell each other about spilled bodies.
 
+use super::input::HandedJob;
+use crate::aof::Unmoved;
 use crate::types::{Ctime, Filter, JobId, JobSearch, NodeId, PendingBody};
+
+/// What the driver reports about spilled bodies.
+#[derive(Debug)]
+pub enum SpillInput<'a> {
+    /// It is time for a bounded piece of spilling or compaction.
+    Work,
+    /// The write of a segment has ended.
+    Written {
+        /// Which segment.
+        number: u32,
+        /// The bodies that could not be moved into it. `None`: it could not be written, and does not exist.
+        result: Option<Unmoved>,
+    },
+    /// A read has failed. A corrupt body is dropped, and an unreadable one is requested from other nodes.
+    ReadFailed(&'a PendingBody),
+    /// The reply with this job was not sent, because the job's own body could not be read.
+    Postpone(&'a HandedJob),
+    /// The replies with these jobs still wait for the disk, so their leases must not run out.
+    RenewLeases(&'a [HandedJob]),
+    /// All reads of a fetch are complete.
+    Resume(Box<Fetch>),
+}
 
 /// When bodies move to segments, and how many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@
 use rand::Rng as _;
 
 use super::{Cluster, Event, Turn};
-use crate::bus::Message;
+use crate::bus::internal::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
 /// How often one node is pinged that need not be.

@@ -26,7 +26,8 @@ use rand::rngs::StdRng;
 use super::api::effect::{Effect, Effects, Outgoing, SendTo};
 use super::api::input::LinkId;
 use super::api::settings::EngineSettings;
-use crate::bus::{Features, Message, NodeFlags, NodeLine, NodesConf};
+use crate::bus::internal::Message;
+use crate::bus::{Features, NodeFlags, NodeLine, NodesConf};
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 use forgotten_nodes::Forgotten;
 use handshake::Handshake;
@@ -34,7 +35,6 @@ use node_table::{Address, Node, NodeTable, Standing};
 use seeds::Seeds;
 
 pub(crate) use gossip::Heartbeat;
-pub(crate) use seeds::UnresolvedSeeds;
 
 /// What happened to a member, as far as it matters to those who keep jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

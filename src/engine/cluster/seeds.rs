@@ -15,6 +15,7 @@ use super::handshake::Origin;
 use super::node_table::Address;
 use super::{Cluster, Turn};
 use crate::bus::NodeLine;
+use crate::engine::api::input::UnresolvedSeeds;
 use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
 
 /// Most seeds that are kept: as many as there can be nodes.
@@ -43,14 +44,6 @@ pub(super) struct Seeds {
     is_new: bool,
     /// How many seeds a new node has yet to meet.
     unmet: u16,
-}
-
-/// The names of `cluster-seeds` whose addresses are not known.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct UnresolvedSeeds {
-    pub(crate) count: u16,
-    /// Some have not been looked up yet.
-    pub(crate) is_pending: bool,
 }
 
 impl Seeds {

@@ -1,10 +1,12 @@
 //! Rows, and what commands change; on whole engines.
 
 use super::*;
-use crate::bus::{Header, Message};
+use crate::bus::Header;
+use crate::bus::internal::Message;
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::{ClusterRequest, Request};
-use crate::engine::{ClientId, Effect, Engine, Input, PeerLinkId, Seed, Via};
+use crate::engine::internal::{Effect, Engine, Input};
+use crate::engine::{ClientId, PeerLinkId, Seed, Via};
 
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 

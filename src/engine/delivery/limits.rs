@@ -13,7 +13,8 @@
 //! A node that reaches two homes counts for the one that comes first in the queue's order, which is the one that it asks.
 
 use super::Delivery;
-use crate::bus::{Extension, Matching};
+use crate::bus::Matching;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
@@ -116,8 +117,8 @@ impl Delivery {
             && let Some(node) = store.nodes.find_member(&from)
             && store.queues.name(name).len() <= extras::MAX_ENDED_IN
         {
-            let exhausted = Extension::PermitsExhausted(store.queues.name(name).to_vec().into());
-            store.send_extension(NodeSet::only(node), JobId::from_bytes([0; 24]), &exhausted, out);
+            let exhausted = Message::PermitsExhausted { queue: store.queues.name(name).to_vec().into() };
+            store.send_if_supported(NodeSet::only(node), &exhausted, out);
         }
     }
 
@@ -213,10 +214,9 @@ fn pace_record_id(store: &Store, name: QueueId) -> Option<JobId> {
 fn record_pace(store: &mut Store, id: JobId, until: UnixMillis, out: &mut Effects) {
     let extras = Extras::NONE.with(PLACE, &until.0.to_le_bytes());
     store.put_outcome(id, until, extras.clone());
-    store.send_extension(
+    store.send_if_supported(
         store.nodes.members(),
-        id,
-        &Extension::Outcome { left: until.since(store.rt.now), extras },
+        &Message::Outcome { job: id, left: until.since(store.rt.now), extras },
         out,
     );
 }
@@ -227,8 +227,9 @@ fn repeat_pace(store: &mut Store, name: QueueId, home: NodeId, out: &mut Effects
         && let Some(pace) = store.outcomes.get(&id)
         && let Some(home) = store.nodes.find_member(&home)
     {
-        let pace = Extension::Outcome { left: pace.until.since(store.rt.now), extras: pace.extras.clone() };
-        store.send_extension(NodeSet::only(home), id, &pace, out);
+        let pace =
+            Message::Outcome { job: id, left: pace.until.since(store.rt.now), extras: pace.extras.clone() };
+        store.send_if_supported(NodeSet::only(home), &pace, out);
     }
 }
 

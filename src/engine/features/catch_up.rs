@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::qconf::transfers::Transfers;
-use crate::bus::Extension;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::replication::ack;
 use crate::engine::store::Store;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::phase::Phase;
-use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many ends a node is sent per millisecond.
 const ENDS_AT_ONCE: usize = 250;
@@ -75,6 +75,6 @@ fn send_ends(store: &mut Store, node: NodeIndex, pass: &mut JobScan, out: &mut E
 }
 
 fn answer(store: &mut Store, node: NodeIndex, follows_policies: bool, out: &mut Effects) {
-    let reply = Extension::ProbeReply { follows_policies, reached: store.nodes.reachable().len() };
-    store.send_extension(NodeSet::only(node), JobId::from_bytes([0; 24]), &reply, out);
+    let reply = Message::ProbeReply { follows_policies, reached: store.nodes.reachable().len() };
+    store.send_if_supported(NodeSet::only(node), &reply, out);
 }

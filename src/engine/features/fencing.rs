@@ -5,7 +5,8 @@
 //! If the responsible holder stays silent, the command is forwarded once more, and the next holder runs it.
 
 use super::{retry, worker};
-use crate::bus::{Extension, Features};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
@@ -116,7 +117,7 @@ impl Forwards {
         let request = self.rounds.begin(Some(worker), asked, asked, store.rt.now + TIMEOUT);
         self.rounds.reply(request, NodeIndex::MYSELF, |_| {});
         store.rt.work_by(store.rt.now + TIMEOUT);
-        store.send_extension(asked, id, &Extension::Forward { request, command }, out);
+        store.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
     }
 
     /// A holder has answered, or none will.
@@ -237,7 +238,7 @@ pub(crate) fn forward_message(
         }
         _ => Extras::NONE,
     };
-    store.send_extension(NodeSet::only(sender), id, &Extension::Forwarded { request, result }, out);
+    store.send_if_supported(NodeSet::only(sender), &Message::Forwarded { job: id, request, result }, out);
 }
 
 fn peers(store: &Store) -> NodeSet {

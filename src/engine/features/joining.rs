@@ -11,7 +11,8 @@
 use std::collections::VecDeque;
 
 use super::qconf::gossip;
-use crate::bus::{Extension, Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
@@ -19,14 +20,13 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::replication::copy;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
-use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 const SILENCE: Millis = Millis(1000);
 /// The most messages that are held back. Their senders repeat the others.
 const MAX_DEFERRED: usize = 10_000;
 /// A peer ignores probes until its own handshake is done.
 const PROBE_EVERY: Millis = Millis(10);
-const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 
 /// The wait, if there is one, and the requests that it holds back.
 #[derive(Debug, Default)]
@@ -220,7 +220,7 @@ impl Wait {
 
     fn probe(&mut self, store: &mut Store, out: &mut Effects) {
         let awaited = store.nodes.linked().without(self.synced);
-        store.send_extension(awaited, NO_JOB, &Extension::Probe { follows_policies: false }, out);
+        store.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
         if self.repeat_at <= store.rt.now {
             self.repeat_at = store.rt.now + SILENCE;
             awaited.intersection(self.asked).iter().for_each(|peer| ask_for_everything(store, peer, out));
@@ -235,5 +235,5 @@ impl Wait {
 
 fn ask_for_everything(store: &mut Store, peer: NodeIndex, out: &mut Effects) {
     gossip::ask_for_policies(store, peer, out);
-    store.send_extension(NodeSet::only(peer), NO_JOB, &Extension::Probe { follows_policies: true }, out);
+    store.send_if_supported(NodeSet::only(peer), &Message::Probe { follows_policies: true }, out);
 }

@@ -9,7 +9,8 @@
 //! agree on who asks. Until the commit, the job's `additional_deliveries` counts the questions that were due while this node ran.
 
 use super::topics::fan_out;
-use crate::bus::{Counts, Message};
+use crate::bus::Counts;
+use crate::bus::internal::Message;
 use crate::engine::admission::add;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;

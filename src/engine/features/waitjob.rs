@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{JobEnd, Reply};
+use crate::engine::api::reply::{JobEnd, Refusal, Reply};
 use crate::engine::api::request::WaitJob;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::blocked::WaitsFor;
@@ -266,7 +266,7 @@ impl EndWaits {
             wait.ids.iter().map(|id| ROW_BYTES + outcome(id).map_or(0, |outcome| outcome.bytes().len()));
         let reply = match wait.ended_bytes <= out.reply_limit() && out.fits_reply(sizes) {
             true => Reply::Ends(wait.ids.iter().map(|id| (*id, end(id))).collect()),
-            false => out.reply_too_large(),
+            false => Reply::Refused(Refusal::ReplyTooLarge),
         };
         out.reply(client, reply);
         self.drop_wait(store, client);

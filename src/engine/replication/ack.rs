@@ -7,7 +7,8 @@
 use rand::Rng as _;
 
 use super::{Replicator, copy, handoff, outcome, repair};
-use crate::bus::{Extension, Message, Notice, holders_digest};
+use crate::bus::internal::Message;
+use crate::bus::{Notice, holders_digest};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::handles::JobIndex;
@@ -35,7 +36,7 @@ impl Replicator {
         out: &mut Effects,
     ) -> Reply {
         if result.is_some_and(|result| store.exceeds_log_limit(ids.len() * result.len())) {
-            return out.records_too_large();
+            return Reply::Refused(Refusal::RecordsTooLarge);
         }
         let mut count = 0;
         // Also of what was done before: that may not be safe yet.
@@ -115,10 +116,9 @@ impl Replicator {
             let phase = found.map(|index| store.jobs[index].phase);
             if phase.is_none_or(|phase| phase == Phase::Ended || phase.is_held()) {
                 // It may have a dead letter at other nodes, and DELJOB does not say that a worker has done it.
-                store.send_extension(
+                store.send_if_supported(
                     store.nodes.members(),
-                    id,
-                    &Extension::Ended(EndReason::Acknowledged),
+                    &Message::Ended { job: id, reason: EndReason::Acknowledged },
                     out,
                 );
             }

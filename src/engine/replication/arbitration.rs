@@ -9,7 +9,8 @@ use std::cmp::Ordering;
 
 use super::ack;
 use super::handoff::HAND_OVER;
-use crate::bus::{Counts, Extension, Notice, Totals, compare_for_job};
+use crate::bus::internal::Message;
+use crate::bus::{Counts, Notice, Totals, compare_for_job};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::PauseState;
 use crate::engine::api::request::states::JobState;
@@ -45,7 +46,7 @@ pub(crate) fn will_queue(store: &mut Store, sender: NodeIndex, id: JobId, out: &
                 store.tell_leased(NodeSet::only(sender), index, out);
             } else if is_in_transit(job, now) {
                 // Not WORKING: the sender may be the node that gets the job, and would take it out of its queue.
-                store.send_extension(NodeSet::only(sender), id, &Extension::InTransit, out);
+                store.send_if_supported(NodeSet::only(sender), &Message::InTransit { job: id }, out);
             } else if job.phase == Phase::Suspended {
                 store.tell(sender, id, Notice::Working, out);
                 store.claim_for(NodeSet::only(sender), index);

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Replicator;
 use super::copy::Confirm;
-use crate::bus::{Extension, Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -68,12 +69,8 @@ impl BatchParts {
         out: &mut Effects,
     ) {
         let [first, others @ ..] = jobs else { return };
-        let message = Extension::Withdrawn(others.to_vec()).to_message(*first);
-        store.nodes.send_all(
-            holders.intersection(store.nodes.those_with(Features::EXTENSIONS)),
-            &message,
-            out,
-        );
+        let message = Message::Withdrawn { job: *first, others: others.to_vec() };
+        store.send_if_supported(holders, &message, out);
         if self.withdrawn.len() == MOST_WITHDRAWALS {
             self.withdrawn.pop_front();
         }

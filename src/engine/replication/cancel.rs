@@ -4,7 +4,8 @@
 //! removes its own replica. Workers learn of both from the reply to WORKING.
 
 use super::{Replicator, ack};
-use crate::bus::{Features, Message, Notice};
+use crate::bus::internal::Message;
+use crate::bus::{Features, Notice};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::handles::JobIndex;

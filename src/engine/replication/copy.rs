@@ -8,7 +8,8 @@ use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
 use super::release::{self, Releases};
 use super::{Replicator, ack, batch_parts, create, offers, repair};
-use crate::bus::{Extension, Notice};
+use crate::bus::Notice;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::Replication;
@@ -266,7 +267,7 @@ impl Replicator {
                 && let Some(holder) =
                     job.replicas.confirmed().intersection(store.nodes.linked()).iter().next()
             {
-                store.send_extension(NodeSet::only(holder), job.id, &Extension::LacksReplicas, out);
+                store.send_if_supported(NodeSet::only(holder), &Message::LacksReplicas { job: job.id }, out);
             }
             store.drop_record(index);
         } else {

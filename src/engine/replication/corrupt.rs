@@ -2,21 +2,32 @@
 
 use super::pending::Then;
 use super::{Replicator, ack};
-use crate::engine::api::effect::Effects;
+use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::reply::Refusal;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
 
 impl Replicator {
-    /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
-    pub(crate) fn drop_corrupt(
+    /// A spilled body is corrupt: drops the job or the retained job that it belongs to.
+    pub(crate) fn drop_corrupt_body(
         &mut self,
         store: &mut Store,
         id: JobId,
         at: SpilledBody,
         out: &mut Effects,
-    ) -> bool {
+    ) {
+        let was_retained = store.drop_retained_body(id, at);
+        if was_retained {
+            tracing::error!(job = %id, segment = at.segment, "a spilled body is corrupt; this node retains the job no more");
+        }
+        if self.drop_corrupt(store, id, at, out) || was_retained {
+            out.push(Effect::CorruptBodyDropped);
+        }
+    }
+
+    /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
+    fn drop_corrupt(&mut self, store: &mut Store, id: JobId, at: SpilledBody, out: &mut Effects) -> bool {
         let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body.spilled() == Some(at));
         let Some(index) = index.filter(|index| store.jobs[*index].phase != Phase::Ended) else {
             return false;

@@ -14,7 +14,8 @@
 use std::collections::VecDeque;
 
 use super::{Replicator, ack, copy, placement};
-use crate::bus::{Message, Notice};
+use crate::bus::Notice;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::request::Replication;
 use crate::engine::api::request::states::JobState;

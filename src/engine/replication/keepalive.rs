@@ -7,7 +7,8 @@
 use rand::Rng as _;
 
 use super::{Replicator, arbitration};
-use crate::bus::{Counts, Extension, Features, Keepalive};
+use crate::bus::internal::{Keepalive, Message};
+use crate::bus::{Counts, Features};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -212,22 +213,24 @@ impl Peer {
         out: &mut Effects,
     ) {
         let releases = batch.releases.iter().filter(|(_, holders)| holders.contains(node));
-        let mut rows: Vec<_> = releases.map(|(job, _)| (*job, Extension::Unclaim)).collect();
-        let released = rows.len() as u32;
+        let releases: Vec<_> = releases.map(|(job, _)| *job).collect();
         let claims = batch.claims.iter().filter(|(_, holders, _)| holders.contains(node));
-        rows.extend(claims.map(|&(job, _, is_queued)| (job, Extension::Claim { is_queued })));
-        if rows.is_empty() && !is_due {
+        let claims: Vec<_> = claims.map(|&(job, _, is_queued)| (job, is_queued)).collect();
+        if releases.is_empty() && claims.is_empty() && !is_due {
             return;
         }
         let version = *self.sent_version.get_or_insert_with(|| store.rt.rng.next_u32());
-        self.sent_version = Some(version.wrapping_add(released));
+        self.sent_version = Some(version.wrapping_add(releases.len() as u32));
         let is_relied_on = store.claims.relies_on(node);
         self.send_at = store.rt.now + interval(self.timeout(is_relied_on).unwrap_or_default());
         if is_able {
             let timeout = is_relied_on.then_some(self.own_timeout);
             let keepalive = Keepalive { version, timeout, confirms: self.its_timeout.is_some() };
-            rows.insert(0, (JobId::from_bytes([0; 24]), Extension::Keepalive(keepalive)));
-            store.nodes.send(node, Outgoing::Other(Box::new(Extension::message_of(&rows))), out);
+            store.nodes.send(
+                node,
+                Outgoing::Other(Box::new(Message::Keepalive { keepalive, releases, claims })),
+                out,
+            );
         }
     }
 }

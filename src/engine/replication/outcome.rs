@@ -1,6 +1,7 @@
 //! Telling other nodes how a job ended.
 
-use crate::bus::{Extension, Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
@@ -73,6 +74,6 @@ pub(super) fn tell_end_reason(store: &mut Store, index: JobIndex, why: EndReason
     if TOLD_REASONS.contains(&why) && job.phase != Phase::Ended {
         let (id, holders) = (job.id, job.holders());
         store.note_end_reason(&id, why);
-        store.send_extension(holders, id, &Extension::Ended(why), out);
+        store.send_if_supported(holders, &Message::Ended { job: id, reason: why }, out);
     }
 }

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::{Replicator, drain};
-use crate::bus::{Extension, Features};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::spill::Purpose;
 use crate::engine::cluster::placement::PlaceName;
@@ -134,7 +135,7 @@ pub(crate) fn send_outcome(
     let (left, extras) = (outcome.until.since(store.rt.now), reads.outcome(id, &outcome.extras).to_static());
     if !reads.fetch_missing(|| Purpose::Outcome { id, to: store.nodes.id(node) }, out) && !reads.has_failed()
     {
-        store.send_extension(NodeSet::only(node), id, &Extension::Outcome { left, extras }, out);
+        store.send_if_supported(NodeSet::only(node), &Message::Outcome { job: id, left, extras }, out);
     }
 }
 
@@ -152,5 +153,5 @@ pub(crate) fn outcome_offered(
     }
     let is_new = store.adopt_outcome(id, store.rt.now + left, extras);
     store.hold_replies(Hold::Policy);
-    store.send_extension(NodeSet::only(sender), id, &Extension::OutcomeStored { is_new }, out);
+    store.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
 }

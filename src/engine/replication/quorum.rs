@@ -1,6 +1,7 @@
 //! When enough nodes have answered a request about a group.
 
-use crate::bus::{Features, GroupWord, Message};
+use crate::bus::internal::Message;
+use crate::bus::{Features, GroupWord};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::store::Store;

@@ -7,7 +7,8 @@
 //! message that was not needed.
 
 use super::Replicator;
-use crate::bus::{Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use super::Replicator;
-use crate::bus::{Extension, Features};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::JobIndex;
@@ -85,7 +86,7 @@ impl Releases {
 fn send_release(store: &mut Store, id: JobId, release: Release, out: &mut Effects) {
     store.hold_replies(Hold::Policy);
     let delay = release.due.since(store.rt.now);
-    store.send_extension(NodeSet::only(release.to), id, &Extension::Release { delay }, out);
+    store.send_if_supported(NodeSet::only(release.to), &Message::Release { job: id, delay }, out);
 }
 
 impl Replicator {
@@ -151,7 +152,7 @@ pub(crate) fn take_release(
     out: &mut Effects,
 ) -> Option<JobIndex> {
     store.hold_replies(Hold::Policy);
-    store.send_extension(NodeSet::only(sender), id, &Extension::Released, out);
+    store.send_if_supported(NodeSet::only(sender), &Message::Released { job: id }, out);
     store.jobs.find(&id).filter(|index| {
         let job = &store.jobs[*index];
         job.phase == Phase::Reserved && job.holders().contains(sender)

@@ -7,7 +7,8 @@
 use std::collections::VecDeque;
 
 use super::{Replicator, ack, copy, recovery};
-use crate::bus::{Counts, Message};
+use crate::bus::Counts;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::event::{Event, Lifecycle};

@@ -1,17 +1,23 @@
-//! The end of a step: the router delivers the events of the lower layers, and serves the queues that have changed.
+//! The end of a step: the router delivers the events of the lower layers, and serves the queues that have changed. Also the
+//! driver's events about spilled bodies.
 
-use crate::engine::Engine;
-use crate::engine::api::effect::Effects;
+use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::OnceAdded;
+use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
 use crate::engine::features::bulk::purge;
+use crate::engine::features::history::read;
+use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{overflow, prepared};
-use crate::engine::replication::release;
+use crate::engine::internal::Engine;
+use crate::engine::replication::{outcome_transfer, release, unreadable};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::store::phase::Phase;
+use crate::engine::store::spill::reads::BodyReads;
+use crate::types::{NodeId, NodeIndex, ReadFailure};
 
 impl Engine {
     /// Does what a step has left to its end. Most steps leave nothing.
@@ -181,5 +187,64 @@ impl Engine {
         self.store.forget_policies();
         self.store.flushed();
         self.broadcast(&Lifecycle::Flushed, out);
+    }
+
+    pub(super) fn spill_input(&mut self, input: SpillInput<'_>, out: &mut Effects) {
+        let Engine { store, replicator, .. } = self;
+        match input {
+            SpillInput::Work => {
+                let done = store.spill_some();
+                done.corrupt
+                    .into_iter()
+                    .for_each(|(id, at)| replicator.drop_corrupt_body(store, id, at, out));
+                done.to_write.into_iter().for_each(|segment| out.push(Effect::WriteSegment(segment)));
+            }
+            SpillInput::Written { number, result } => {
+                let now = store.rt.now;
+                self.segments_mut().set_written(now, number, result);
+            }
+            SpillInput::ReadFailed(body) if body.failure() == Some(ReadFailure::Corrupt) => {
+                replicator.drop_corrupt_body(store, body.job(), body.at(), out);
+            }
+            SpillInput::ReadFailed(body) => replicator.request_body(store, body.job(), body.at(), out),
+            SpillInput::Postpone(job) => store.postpone_unread(job, out),
+            SpillInput::RenewLeases(jobs) => jobs.iter().for_each(|job| store.renew_unsent(job)),
+            SpillInput::Resume(fetch) => self.resume(*fetch, out),
+        }
+    }
+
+    /// Goes on with what needed the bodies of a fetch.
+    fn resume(&mut self, fetch: Fetch, out: &mut Effects) {
+        let Engine { store, replicator, searches, features, .. } = self;
+        let reads = BodyReads::of(fetch.bodies);
+        let find = |id: &NodeId| {
+            if *id == store.nodes.me() { Some(NodeIndex::MYSELF) } else { store.nodes.find_member(id) }
+        };
+        match fetch.purpose {
+            Purpose::Page { asked_by, question, cursor, search } => {
+                let Some(node) = find(&asked_by) else { return };
+                dashboard::answer_page(store, node, (question, cursor, search.as_ref()), &reads, out);
+            }
+            Purpose::Retained { asked_by, question, range } => match find(&asked_by) {
+                Some(NodeIndex::MYSELF) => {
+                    if let Some(page) = features.readings.answer_myself(store, question, range, &reads, out) {
+                        features.replays.replay_page(store, replicator, searches, page, out);
+                    }
+                }
+                Some(node) => read::answer_node(store, node, question, range, &reads, out),
+                None => {}
+            },
+            Purpose::Bulk { asked_by, request } => {
+                features.bulk.resume_bulk(store, replicator, (asked_by, request), &reads, out);
+            }
+            Purpose::Body { id, to } => {
+                let Some(node) = find(&to) else { return };
+                unreadable::send_body(store, id, node, &reads, out);
+            }
+            Purpose::Outcome { id, to } => {
+                let Some(node) = find(&to) else { return };
+                outcome_transfer::send_outcome(store, id, node, &reads, out);
+            }
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! What other nodes say: who may say it, and which duty it is for.
 
-use crate::bus::{Extension, Header, Matching, Message, Notice};
-use crate::engine::Engine;
+use crate::bus::internal::Message;
+use crate::bus::{Header, Matching, Notice};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{ClientId, Via};
 use crate::engine::api::reply::Reply;
@@ -14,9 +14,10 @@ use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{fencing, prepared};
+use crate::engine::internal::Engine;
 use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer, unreadable};
-use crate::types::{Filter, FilterError, JobId, NodeId, NodeIndex, UnixMillis};
+use crate::types::{Filter, FilterError, JobId, NodeId, NodeIndex};
 
 impl Engine {
     /// Takes in one message. What strangers say is ignored, but for the messages by which they become members.
@@ -28,7 +29,9 @@ impl Engine {
         let Some(sender) = self.store.nodes.sender(&header.sender) else { return };
         match message {
             Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {}
-            Message::Fail { node } => self.fail_message(sender, node, out),
+            Message::Fail { node } => {
+                self.in_cluster(out, |nodes, turn| nodes.fail_message(sender, node, turn))
+            }
             Message::ReplJob { job, no_reply: false } => {
                 self.replicator.repl_job(&mut self.store, sender, job, Confirm::Kept, out)
             }
@@ -85,16 +88,38 @@ impl Engine {
 
     /// PING, PONG and MEET may come from strangers, too.
     fn heartbeat_message(&mut self, via: Via, header: &Header, message: &Message<'_>, out: &mut Effects) {
-        match message {
-            Message::Ping { gossip } => self.heartbeat(via, header, Heartbeat::Ping, gossip, out),
-            Message::Meet { gossip } => self.heartbeat(via, header, Heartbeat::Meet, gossip, out),
-            Message::Pong { gossip } => {
-                self.heartbeat(via, header, Heartbeat::Pong, gossip, out);
-                if let Some(sender) = self.store.nodes.sender(&header.sender) {
-                    gossip::compare_policies(&mut self.store, sender, out);
-                }
+        let (heartbeat, gossip) = match message {
+            Message::Ping { gossip } => (Heartbeat::Ping, gossip),
+            Message::Meet { gossip } => (Heartbeat::Meet, gossip),
+            Message::Pong { gossip } => (Heartbeat::Pong, gossip),
+            _ => return,
+        };
+        self.in_cluster(out, |nodes, turn| nodes.heartbeat(via, header, heartbeat, gossip, turn));
+        if let Message::Pong { .. } = message
+            && let Some(sender) = self.store.nodes.sender(&header.sender)
+        {
+            gossip::compare_policies(&mut self.store, sender, out);
+        }
+    }
+
+    /// Takes in consecutive notices of one frame, with the effects of as many steps.
+    #[inline(never)]
+    pub(super) fn notices(&mut self, sender: &NodeId, notices: &[(JobId, Notice)], out: &mut Effects) {
+        notices.iter().for_each(|_| self.store.nodes.received());
+        let Some(sender) = self.store.nodes.sender(sender) else { return };
+        // In a loop of their own, the cache misses of the lookups overlap.
+        for (job, _) in notices {
+            std::hint::black_box(self.store.jobs.find(job).map(|index| self.store.jobs[index].queue));
+        }
+        let mut rest = notices;
+        while let Some((&(job, notice), others)) = rest.split_first() {
+            self.notice(sender, job, notice, out);
+            rest = others;
+            // The end of the step does this for the last one.
+            if !rest.is_empty() {
+                self.settle(out);
+                self.store.remember(out);
             }
-            _ => {}
         }
     }
 
@@ -131,9 +156,6 @@ impl Engine {
                     let request = ReadKept { queue: &queue, from, to, count, filter };
                     read::ask_kept(&mut self.store, sender, question, &request, out);
                 }
-            }
-            Message::Kept { question: 0, jobs, .. } => {
-                jobs.iter().for_each(|(job, row)| self.extension(sender, *job, row, out))
             }
             Message::Kept { question, whole, jobs } => {
                 if let Some(page) =
@@ -173,77 +195,61 @@ impl Engine {
             Message::Commit { jobs } => {
                 prepared::commit_message(&mut self.store, &mut self.replicator, &jobs, out)
             }
-            _ => self.query_message(sender, message, out),
+            _ => self.coordination_message(sender, message, out),
         }
     }
 
-    fn extension(&mut self, sender: NodeIndex, job: JobId, row: &[u8], out: &mut Effects) {
-        match Extension::parse(row) {
-            None => {}
-            Some(Extension::Failures(told)) => self.store.failures_message(job, &told),
-            Some(Extension::Lease(left)) => {
-                arbitration::lease_message(&mut self.store, sender, job, left, out)
-            }
-            Some(Extension::LacksReplicas) => {
-                self.replicator.lacks_replicas_message(&mut self.store, job, out)
-            }
-            Some(Extension::NeedBody) => unreadable::body_requested(&mut self.store, sender, job, out),
-            Some(Extension::AskForgotten(node)) => self.store.ask_forgotten_message(sender, node, out),
-            Some(Extension::Forgotten(node)) => {
+    /// Messages by which the holders of jobs, and nodes that join, keep each other informed.
+    fn coordination_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        let Engine { store, replicator, delivery, searches, features } = self;
+        match message {
+            Message::Failures { job, extras } => store.failures_message(job, &extras),
+            Message::Lease { job, left } => arbitration::lease_message(store, sender, job, left, out),
+            Message::LacksReplicas { job } => replicator.lacks_replicas_message(store, job, out),
+            Message::NeedBody { job } => unreadable::body_requested(store, sender, job, out),
+            Message::AskForgotten { node } => store.ask_forgotten_message(sender, node, out),
+            Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
             }
-            Some(Extension::InTransit) => arbitration::in_transit_message(&mut self.store, job),
-            Some(Extension::Progress { earlier_attempts, text }) => {
-                self.store.progress_message(job, earlier_attempts, &text)
+            Message::InTransit { job } => arbitration::in_transit_message(store, job),
+            Message::Progress { job, earlier_attempts, text } => {
+                store.progress_message(job, earlier_attempts, &text)
             }
-            Some(Extension::Keepalive(keepalive)) => {
-                self.replicator.keepalive_message(&mut self.store, sender, keepalive)
+            Message::Keepalive { keepalive, releases, claims } => {
+                replicator.keepalive_message(store, sender, keepalive);
+                releases.into_iter().for_each(|job| replicator.unclaim_message(store, sender, job));
+                for (job, is_queued) in claims {
+                    replicator.claim_message(store, sender, job, is_queued, out);
+                }
             }
-            Some(Extension::Claim { is_queued }) => {
-                self.replicator.claim_message(&mut self.store, sender, job, is_queued, out)
+            Message::Ended { job, reason } => replicator.end_reason_message(store, &job, reason, out),
+            Message::Outcome { job, left, extras } => {
+                outcome_transfer::outcome_offered(store, sender, job, left, &extras, out)
             }
-            Some(Extension::Unclaim) => self.replicator.unclaim_message(&mut self.store, sender, job),
-            Some(Extension::Ended(why)) => {
-                self.replicator.end_reason_message(&mut self.store, &job, why, out)
-            }
-            Some(Extension::Outcome { left, extras }) => {
-                outcome_transfer::outcome_offered(&mut self.store, sender, job, left, &extras, out)
-            }
-            Some(Extension::OutcomeStored { is_new }) => self.replicator.outcome_stored(sender, job, is_new),
-            Some(Extension::Forward { request, command }) => {
-                let Engine { store, replicator, .. } = self;
+            Message::OutcomeStored { job, is_new } => replicator.outcome_stored(sender, job, is_new),
+            Message::Forward { job, request, command } => {
                 fencing::forward_message(store, replicator, sender, job, request, &command, out)
             }
-            Some(Extension::Forwarded { request, result }) => {
-                self.features.forwards.forwarded_message(&mut self.store, sender, request, &result, out);
-                self.features.continue_chains(&mut self.store, &mut self.replicator, &mut self.searches, out);
+            Message::Forwarded { request, result, .. } => {
+                features.forwards.forwarded_message(store, sender, request, &result, out);
+                features.continue_chains(store, replicator, searches, out);
             }
-            Some(Extension::Probe { follows_policies }) => {
-                self.features.catch_ups.probed(&mut self.store, sender, follows_policies, out)
+            Message::Probe { follows_policies } => {
+                features.catch_ups.probed(store, sender, follows_policies, out)
             }
-            Some(Extension::ProbeReply { follows_policies, reached }) => self
-                .features
-                .joining
-                .probe_answered(&mut self.store, sender, (follows_policies, reached), out),
-            Some(Extension::Release { delay }) => {
-                self.delivery.job_released(&mut self.store, sender, job, delay, out)
+            Message::ProbeReply { follows_policies, reached } => {
+                features.joining.probe_answered(store, sender, (follows_policies, reached), out)
             }
-            Some(Extension::Shipped(queue)) => {
-                self.features.moves.shipment_ended(&mut self.store, sender, &queue)
+            Message::Release { job, delay } => delivery.job_released(store, sender, job, delay, out),
+            Message::Released { job } => replicator.release_confirmed(sender, job),
+            Message::Shipped { queue } => features.moves.shipment_ended(store, sender, &queue),
+            Message::OrderIncomplete { request, cause } => features.bulk.incomplete_message(request, cause),
+            Message::Withdrawn { job, others } => replicator.batch_withdrawn(store, job, &others),
+            Message::DeletionsStored { until, digest } => {
+                store.deletions_message(sender, (until, digest), out)
             }
-            Some(Extension::OrderIncomplete { request, cause }) => {
-                self.features.bulk.incomplete_message(request, cause)
-            }
-            Some(Extension::Released) => self.replicator.release_confirmed(sender, job),
-            Some(Extension::Withdrawn(others)) => {
-                self.replicator.batch_withdrawn(&mut self.store, job, &others)
-            }
-            Some(Extension::DeletionsStored { until, digest }) => {
-                self.store.deletions_message(sender, (until, digest), out)
-            }
-            Some(Extension::PermitsExhausted(queue)) => {
-                self.delivery.permits_exhausted(&mut self.store, &queue, out)
-            }
+            Message::PermitsExhausted { queue } => delivery.permits_exhausted(store, &queue, out),
+            _ => self.query_message(sender, message, out),
         }
     }
 
@@ -318,31 +324,6 @@ impl Engine {
             _ => unreachable!("the caller has handled the others"),
         }
     }
-}
-
-/// Takes in consecutive notices of one frame, with the effects of as many steps.
-///
-/// Eight of the ten messages of a job with three replicas are notices, and a step of its own costs more than most of them.
-pub(crate) fn step_notices(
-    engine: &mut Engine,
-    now: UnixMillis,
-    sender: &NodeId,
-    notices: &[(JobId, Notice)],
-    out: &mut Effects,
-) {
-    engine.store.rt.now = engine.store.rt.now.max(now);
-    notices.iter().for_each(|_| engine.store.nodes.received());
-    let Some(sender) = engine.store.nodes.sender(sender) else { return };
-    // In a loop of their own, the cache misses of the lookups overlap.
-    for (job, _) in notices {
-        std::hint::black_box(engine.store.jobs.find(job).map(|index| engine.store.jobs[index].queue));
-    }
-    for &(job, notice) in notices {
-        engine.notice(sender, job, notice, out);
-        engine.settle(out);
-        engine.store.remember(out);
-    }
-    engine.store.save_changed_nodes(out);
 }
 
 /// The filter of a message. An empty text is none.

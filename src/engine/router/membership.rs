@@ -1,51 +1,19 @@
 //! Where the two halves of the engine meet: the cluster half (`cluster/`) gets what happened to links and what operators want,
 //! and the job half acts on what the cluster half tells it about nodes.
 
-use std::net::SocketAddr;
-
 use rand::Rng as _;
 
-use crate::bus::{Features, Gossip, Header};
-use crate::engine::Engine;
+use crate::bus::{Features, Header};
 use crate::engine::api::effect::Effects;
-use crate::engine::api::input::{ClientId, LinkId, Via};
+use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{ClusterInfo, Refusal, Reply};
 use crate::engine::api::request::ClusterRequest;
-use crate::engine::cluster::{self, Cluster, Heartbeat, Turn, UnresolvedSeeds};
-use crate::engine::replication::arbitration;
+use crate::engine::cluster::{self, Cluster, Turn};
+use crate::engine::internal::Engine;
 use crate::engine::runtime::Runtime;
 use crate::engine::runtime::event::Lifecycle;
 use crate::engine::store::Store;
-use crate::types::{NodeId, NodeIndex, UnixMillis};
-
-/// The driver is about to stop the process on purpose. Tells the other nodes what they must know in its absence.
-#[doc(hidden)]
-pub fn prepare_to_stop(engine: &mut Engine, now: UnixMillis, out: &mut Effects) {
-    engine.store.rt.now = engine.store.rt.now.max(now);
-    arbitration::announce_leases(&mut engine.store, out);
-}
-
-/// Whether the node has just started or joined, and does not know yet what it has missed. The driver serves no client meanwhile.
-#[doc(hidden)]
-#[inline]
-pub fn is_starting(engine: &Engine) -> bool {
-    engine.store.rt.is_joining
-}
-
-/// Tells the engine of the seeds that [`Control::Seeds`](crate::engine::Control::Seeds) cannot name.
-pub(crate) fn set_unresolved_seeds(engine: &mut Engine, unresolved: UnresolvedSeeds) {
-    engine.store.nodes.set_unresolved_seeds(unresolved);
-    if engine.is_alone() {
-        engine.features.joining.was_alone(&mut engine.store);
-    }
-}
-
-/// Whether this node is new and has met none of its seeds, so that it refuses jobs with the default number of replicas.
-pub(crate) fn lacks_seeds(engine: &Engine) -> bool {
-    engine.is_alone()
-        && engine.store.nodes.unmet_seeds() > 0
-        && engine.store.rt.settings.default_replicate_min > 1
-}
+use crate::types::{NodeId, UnixMillis};
 
 impl Engine {
     /// Lets the cluster half take in something, and acts on what came of it.
@@ -74,35 +42,6 @@ impl Engine {
         }
         self.store.rt.work_by(self.store.nodes.next_deadline().unwrap_or(UnixMillis::NEVER));
         result
-    }
-
-    pub(crate) fn link_up(&mut self, link: LinkId, out: &mut Effects) {
-        self.in_cluster(out, |nodes, turn| nodes.link_opened(link, turn));
-    }
-
-    pub(crate) fn link_down(&mut self, link: LinkId, out: &mut Effects) {
-        self.in_cluster(out, |nodes, turn| nodes.link_closed(link, turn));
-    }
-
-    pub(crate) fn meet_seeds(&mut self, seeds: Vec<SocketAddr>, out: &mut Effects) {
-        self.in_cluster(out, |nodes, turn| nodes.meet_seeds(seeds, turn));
-    }
-
-    /// A PING, PONG or MEET.
-    pub(crate) fn heartbeat(
-        &mut self,
-        via: Via,
-        header: &Header,
-        heartbeat: Heartbeat,
-        gossip: &[Gossip],
-        out: &mut Effects,
-    ) {
-        self.in_cluster(out, |nodes, turn| nodes.heartbeat(via, header, heartbeat, gossip, turn));
-    }
-
-    /// FAIL.
-    pub(crate) fn fail_message(&mut self, sender: NodeIndex, failing: NodeId, out: &mut Effects) {
-        self.in_cluster(out, |nodes, turn| nodes.fail_message(sender, failing, turn));
     }
 
     /// Lets the cluster half do what is due.
@@ -178,7 +117,16 @@ impl Engine {
         }
     }
 
-    pub(crate) fn hello(&self) -> Reply {
-        Reply::Hello { me: self.store.nodes.me(), nodes: self.store.nodes.hello(&self.store.rt.settings) }
+    /// Whether the node has just started or joined, and does not know yet what it has missed. The driver serves no client meanwhile.
+    #[inline]
+    pub fn is_starting(&self) -> bool {
+        self.store.rt.is_joining
+    }
+
+    /// Whether this node is new and has met none of its seeds, so that it refuses jobs with the default number of replicas.
+    pub(crate) fn lacks_seeds(&self) -> bool {
+        self.is_alone()
+            && self.store.nodes.unmet_seeds() > 0
+            && self.store.rt.settings.default_replicate_min > 1
     }
 }

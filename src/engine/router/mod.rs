@@ -1,5 +1,356 @@
-//! The router: hands messages and events to the owners that handle them. Requests are dispatched by the engine itself.
+//! `Engine`: hands each input to its owner, and ends each step.
 
-pub(crate) mod events;
-pub(crate) mod inbox;
-pub(crate) mod membership;
+mod events;
+mod inbox;
+mod membership;
+
+use crate::bus::NodesConf;
+use crate::engine::Seed;
+use crate::engine::admission::add;
+use crate::engine::admission::unique::Searches;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::{ClientId, Control, Input};
+use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::request::Request;
+use crate::engine::api::settings::EngineSettings;
+use crate::engine::delivery::Delivery;
+use crate::engine::features::bulk::purge;
+use crate::engine::features::query::{dashboard, inspect, scan};
+use crate::engine::features::{FeatureSet, qconf, retry, timers, topics, worker};
+use crate::engine::replication::{Replicator, arbitration};
+use crate::engine::runtime::Runtime;
+use crate::engine::store::Store;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::restore::Requeueing;
+use crate::types::{NodeId, UnixMillis};
+
+/// One node's jobs, queues and knowledge of the cluster.
+pub struct Engine {
+    pub(super) store: Store,
+    pub(super) replicator: Replicator,
+    pub(super) delivery: Delivery,
+    pub(super) searches: Searches,
+    pub(super) features: FeatureSet,
+}
+
+/// How many timers one [`Engine::advance`] lets fire, so that a storm of them cannot keep clients waiting.
+const TIMERS_PER_ADVANCE: usize = 1000;
+/// Fewer fire if they leave events, since one fan-out makes a job for every bound queue.
+const EVENTS_PER_ADVANCE: usize = 32;
+
+impl Engine {
+    /// An engine without jobs. `nodes` is what the node table of the last run says, or [`NodesConf::alone`].
+    pub fn new(settings: EngineSettings, nodes: &NodesConf, seed: Seed, now: UnixMillis) -> Engine {
+        let (rt, table_seed) = Runtime::new(settings, seed.0, now);
+        let mut engine = Engine {
+            store: Store::new(rt, nodes, table_seed),
+            replicator: Replicator::new(),
+            delivery: Delivery::default(),
+            searches: Searches::default(),
+            features: FeatureSet::default(),
+        };
+        engine.deliver_events(&mut Effects::new());
+        engine.features.joining.node_started(&mut engine.store);
+        engine.plan_work();
+        engine
+    }
+
+    /// Takes in one thing that happened.
+    pub fn step(&mut self, now: UnixMillis, input: Input<'_>, out: &mut Effects) {
+        self.begin_step(now);
+        match input {
+            // What is asked for with every job has a short way. GETJOB needs no memory, and ADDJOB checks it itself.
+            Input::Request { client, request: Request::GetJob(request) } => {
+                self.delivery.get_job(&mut self.store, client, &request, out);
+            }
+
+            Input::Request { client, request: Request::AddJob(request) }
+                if !self.features.joining.is_waiting() =>
+            {
+                add::add_job(&mut self.store, &mut self.replicator, client, request, out);
+            }
+            Input::Request { client, ref request } if self.store.lacks_memory_for(request) => {
+                out.reply(client, Reply::Refused(Refusal::OutOfMemory));
+            }
+            Input::Request { client, request: Request::AckJob { ids, result } } => {
+                let reply = self.replicator.ack_jobs(&mut self.store, ids, result, out);
+                out.reply(client, reply);
+            }
+            Input::Notices { sender, notices } => self.notices(sender, notices, out),
+            input => self.take_other(input, out),
+        }
+        self.end_step(out);
+    }
+
+    #[inline(always)]
+    fn begin_step(&mut self, now: UnixMillis) {
+        self.store.rt.now = self.store.rt.now.max(now);
+    }
+
+    /// Delivers the step's events, and has what it changed stored.
+    #[inline(always)]
+    fn end_step(&mut self, out: &mut Effects) {
+        self.settle(out);
+        self.store.save_changed_nodes(out);
+        self.store.remember(out);
+    }
+
+    /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
+    pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
+        self.begin_step(now);
+        let began = self.store.rt.effort;
+        let timers = if self.features.joining.holds_jobs() { 0 } else { TIMERS_PER_ADVANCE };
+        for _ in 0..timers {
+            let Some(job) = self.store.wheel.pop_due(&mut self.store.jobs, self.store.rt.now) else { break };
+            timers::on_timer(&mut self.store, &mut self.replicator, job, out);
+            if self.store.rt.events.len() >= EVENTS_PER_ADVANCE || self.store.rt.effort.is_spent_since(began)
+            {
+                break;
+            }
+        }
+        if self.store.rt.work_at <= self.store.rt.now {
+            self.work_in_background(out);
+        }
+        // A queue that waits to be served must not be retired.
+        self.settle(out);
+        self.store.retire_idle_queues();
+        self.end_step(out);
+    }
+
+    /// When [`Engine::advance`] must be called at the latest; exact or early, never late.
+    pub fn next_deadline(&self) -> Option<UnixMillis> {
+        let work = (!self.store.rt.work_at.is_never()).then_some(self.store.rt.work_at);
+        let timer = self.store.wheel.next_deadline().filter(|_| !self.features.joining.holds_jobs());
+        [timer, work, self.store.next_idle_check()].into_iter().flatten().min()
+    }
+
+    /// How many jobs this node knows, in any state. A leaving node also counts the outcomes and released jobs that it has yet
+    /// to hand over, and its running replays, so it can be stopped at zero.
+    pub fn job_count(&self) -> usize {
+        self.store.jobs.len()
+            + self.replicator.outcomes_to_hand_over(&self.store)
+            + self.replicator.open_releases(&self.store)
+            + self.features.replays.holding_up_drain(&self.store)
+    }
+
+    /// How many of them are in each state, in the order of [`JobState::ALL`](crate::engine::JobState::ALL).
+    pub fn job_counts(&self) -> [u64; 4] {
+        let mut counts = [0; 4];
+        for phase in Phase::ALL {
+            counts[phase.state() as usize] += self.store.count_in(phase);
+        }
+        counts
+    }
+
+    /// How many queues exist, empty ones included.
+    pub fn queue_count(&self) -> usize {
+        self.store.queues.len()
+    }
+
+    /// How many clients wait for a job, or for copies of theirs.
+    pub fn blocked_count(&self) -> usize {
+        self.store.rt.blocked.len()
+    }
+
+    /// Whether this client waits for an answer.
+    pub fn is_blocked(&self, client: ClientId) -> bool {
+        self.store.rt.blocked.waits_for(client).is_some()
+    }
+
+    /// Whether no other node is a member.
+    pub fn is_alone(&self) -> bool {
+        self.store.nodes.is_alone()
+    }
+
+    /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
+    pub fn looks_for_nodes(&self) -> bool {
+        let nodes = &self.store.nodes;
+        nodes.is_alone() || nodes.misses_members() || u64::from(nodes.default_replicate()) > nodes.size()
+    }
+
+    /// This node's identity.
+    pub fn me(&self) -> NodeId {
+        self.store.nodes.me()
+    }
+
+    /// All records were taken in: queues what is to be queued, and sets the timers. Returns how many jobs were queued.
+    pub fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
+        let queued = self.store.requeue_restored(now, requeueing);
+        // Loading takes time.
+        self.features.joining.node_started(&mut self.store);
+        // Nobody is connected yet, so there are no effects.
+        self.deliver_events(&mut Effects::new());
+        queued
+    }
+
+    fn take_other(&mut self, input: Input<'_>, out: &mut Effects) {
+        match input {
+            Input::Request { client, request } => self.request(client, request, out),
+            Input::ClientGone { client } => self.client_gone(client, out),
+            Input::NotReached { jobs } => jobs.iter().for_each(|job| self.store.take_back(job, out)),
+            Input::LinkUp { link } => self.in_cluster(out, |nodes, turn| nodes.link_opened(link, turn)),
+            Input::LinkDown { link } => self.in_cluster(out, |nodes, turn| nodes.link_closed(link, turn)),
+            Input::Message { via, header, message } => self.message(via, header, message, out),
+            Input::Notices { .. } => unreachable!("a step sees to them itself"),
+            Input::Spill(input) => self.spill_input(input, out),
+            Input::Control(Control::Seeds(seeds)) => {
+                self.in_cluster(out, |nodes, turn| nodes.meet_seeds(seeds, turn))
+            }
+            Input::Control(Control::UnresolvedSeeds(unresolved)) => {
+                self.store.nodes.set_unresolved_seeds(unresolved);
+                if self.is_alone() {
+                    self.features.joining.was_alone(&mut self.store);
+                }
+            }
+            Input::Control(Control::Shutdown) => arbitration::announce_leases(&mut self.store, out),
+            Input::Control(Control::Settings(settings)) => {
+                self.store.rt.settings = settings;
+                self.store.relieve_memory();
+            }
+            Input::Control(Control::ShellMemory(bytes)) => self.store.memory.shell = bytes,
+            Input::Control(Control::Persist(persistence)) => self.store.set_persistent(persistence),
+            Input::Control(Control::Users(change)) => self.store.change_users(*change, out),
+            Input::Control(Control::BusClosed(is_closed)) => self.store.users.are_shared = is_closed,
+            Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.store, out),
+            Input::Control(Control::DiskFailing(fails)) => {
+                self.store.disk_fails = fails;
+                self.features.resumption.look_for_suspended_jobs(&mut self.store, out);
+            }
+            Input::Control(Control::WallClock { ahead }) => self.store.journal.set_wall_clock(ahead),
+        }
+    }
+
+    fn request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
+        let reply = match request {
+            Request::GetJob(_) | Request::AckJob { .. } => unreachable!("a step sees to them itself"),
+            Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
+                let Engine { store, replicator, searches, features, .. } = self;
+                return features.add(store, replicator, searches, client, request, out);
+            }
+            Request::Key(request) => return self.searches.ask_about_key(&mut self.store, client, &request),
+            Request::WaitJob(request) => {
+                return self.features.end_waits.wait_job(&mut self.store, client, &request, out);
+            }
+            Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
+            Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),
+            Request::Enqueue { ids } => worker::enqueue_jobs(&mut self.store, &mut self.replicator, ids, out),
+            Request::Nack { ids, failure } => {
+                retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, out)
+            }
+            Request::Fenced(request, progress) => {
+                let (forwards, text) = (&mut self.features.forwards, progress.as_deref());
+                return forwards.fenced(&mut self.store, &mut self.replicator, client, &request, text, out);
+            }
+            Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.store, ids),
+            Request::Working { id, lease, progress } => {
+                worker::working(&mut self.store, id, lease, progress.as_deref(), out)
+            }
+            Request::GetByPattern(request) => {
+                return self.delivery.get_by_pattern(&mut self.store, client, &request, out);
+            }
+            Request::Cancel { ids } => self.replicator.cancel_jobs(&mut self.store, ids, out),
+            Request::Hello => {
+                Reply::Hello { me: self.me(), nodes: self.store.nodes.hello(&self.store.rt.settings) }
+            }
+            Request::Cluster(request) => return self.cluster(client, request, out),
+            Request::FlushAll => {
+                self.flush(out);
+                Reply::Ok
+            }
+            Request::Cron { .. }
+            | Request::Pause { .. }
+            | Request::QConf { .. }
+            | Request::Global { .. }
+            | Request::ReadKept { .. }
+            | Request::Replay { .. }
+            | Request::Topic { .. }
+            | Request::AskPiece { .. }
+            | Request::Order { .. }
+            | Request::Move { .. }
+            | Request::QPurge { .. } => return self.queue_request(client, request, out),
+            Request::Show { .. }
+            | Request::QLen { .. }
+            | Request::QPeek { .. }
+            | Request::QStat { .. }
+            | Request::QScan { .. }
+            | Request::JScan { .. } => {
+                let reply = self.query(request, out);
+                self.store.show_bodies(&reply, out);
+                reply
+            }
+        };
+        out.reply(client, reply);
+    }
+
+    /// Requests about whole queues, their policies and schedules.
+    fn queue_request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
+        let reply = match request {
+            Request::Cron(request) => {
+                return self.features.schedules.cron(
+                    &mut self.store,
+                    &mut self.replicator,
+                    &mut self.searches,
+                    client,
+                    &request,
+                    out,
+                );
+            }
+            Request::Pause { queue, change, broadcast } => {
+                qconf::pause(&mut self.store, queue, change, broadcast, out)
+            }
+            Request::QConf(request) => qconf::qconf(&mut self.store, request, out),
+            Request::Global(request) => {
+                return self.features.questions.ask_all_nodes(&mut self.store, client, request, out);
+            }
+            Request::ReadKept(request) => {
+                return self.features.readings.read_kept(&mut self.store, client, &request, out);
+            }
+            Request::Replay { queue, what } => {
+                return self.features.replays.replay(
+                    &mut self.store,
+                    &mut self.replicator,
+                    &mut self.searches,
+                    &mut self.features.readings,
+                    client,
+                    (queue, *what),
+                    out,
+                );
+            }
+            Request::Topic(request) => topics::topic(&mut self.store, request, out),
+            Request::AskPiece(asked) => return dashboard::ask_piece(&mut self.store, &asked, out),
+            Request::Order { order, search } => {
+                return self.features.bulk.begin_bulk(
+                    &mut self.store,
+                    &mut self.replicator,
+                    Some(client),
+                    order,
+                    &search,
+                    out,
+                );
+            }
+            Request::Move { from, what } => {
+                self.features.moves.move_jobs(&mut self.store, &mut self.replicator, from, &what, out)
+            }
+            Request::QPurge { queue, filter } => {
+                let reply = purge::purge(&mut self.store, queue, filter.as_deref(), out);
+                return self.features.purges.reply_when_purged(&mut self.store, client, reply, out);
+            }
+            _ => unreachable!("the caller has handled the others"),
+        };
+        out.reply(client, reply);
+    }
+
+    /// Requests that only read this node.
+    fn query(&self, request: Request<'_>, out: &mut Effects) -> Reply {
+        match request {
+            Request::Show { id, worker: false } => self.store.show(id),
+            Request::Show { id, worker: true } => inspect::show_with_worker(&self.store, id),
+            Request::QLen { queue } => inspect::queue_len(&self.store, queue),
+            Request::QPeek { queue, count } => inspect::peek(&self.store, queue, count, out),
+            Request::QStat { queue } => inspect::queue_stat(&self.store, queue),
+            Request::QScan(request) => scan::scan_queues(&self.store, &request),
+            Request::JScan(request) => scan::scan_jobs(&self.store, &request, out),
+            _ => unreachable!("the caller has handled the others"),
+        }
+    }
+}

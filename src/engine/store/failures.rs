@@ -9,7 +9,7 @@
 use super::Store;
 use super::journal::Change;
 use super::phase::Phase;
-use crate::bus::Extension;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{self, DELIVERIES, LAST_ERROR, TIMEOUTS, Tag};
@@ -69,7 +69,11 @@ impl Store {
         self.jobs.set_extra(index, tag, value);
         self.mark_changed(index, Change::New);
         let job = &self.jobs[index];
-        self.send_extension(job.holders(), job.id, &Extension::Failures(Extras::NONE.with(tag, value)), out);
+        self.send_if_supported(
+            job.holders(),
+            &Message::Failures { job: job.id, extras: Extras::NONE.with(tag, value) },
+            out,
+        );
     }
 
     /// Another holder reports a failed delivery.

@@ -2,7 +2,8 @@
 
 use super::Store;
 use super::lifecycle::due::long_lease_left;
-use crate::bus::{Counts, Extension, Features, Message, Notice, Totals};
+use crate::bus::internal::Message;
+use crate::bus::{Counts, Notice, Totals};
 use crate::engine::api::effect::{Effects, Image, ImageFields, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::FIRST_DELAY;
@@ -104,18 +105,16 @@ impl Store {
         }
     }
 
-    /// Sends an extension about a job to those of these nodes that understand it.
-    pub(crate) fn send_extension(
+    /// Sends a message to those of these nodes that have the features that it needs.
+    pub(crate) fn send_if_supported(
         &mut self,
         nodes: NodeSet,
-        job: JobId,
-        extension: &Extension<'_>,
+        message: &Message<'static>,
         out: &mut Effects,
     ) {
-        let able = nodes.intersection(self.nodes.those_with(Features::EXTENSIONS));
-        if !able.is_empty() {
-            self.nodes.send_all(able, &extension.to_message(job), out);
-        }
+        let able =
+            message.needs().map_or(nodes, |features| nodes.intersection(self.nodes.those_with(features)));
+        self.nodes.send_all(able, message, out);
     }
 
     /// Tells some nodes that a worker of this node has the job.
@@ -131,7 +130,7 @@ impl Store {
         if job.is_shared()
             && let Some(left) = long_lease_left(job, self.rt.now)
         {
-            self.send_extension(nodes, job.id, &Extension::Lease(left), out);
+            self.send_if_supported(nodes, &Message::Lease { job: job.id, left }, out);
         }
     }
 }

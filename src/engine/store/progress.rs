@@ -7,7 +7,7 @@ use super::Store;
 use super::job::Job;
 use super::phase::Phase;
 use super::tenants::Usage;
-use crate::bus::Extension;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::JobIndex;
@@ -19,8 +19,9 @@ impl Store {
     pub(crate) fn report_progress(&mut self, index: JobIndex, text: &[u8], out: &mut Effects) {
         self.set_progress(index, text);
         let job = &self.jobs[index];
-        let report = Extension::Progress { earlier_attempts: earlier_attempts(job), text: text.to_vec() };
-        self.send_extension(job.holders(), job.id, &report, out);
+        let report =
+            Message::Progress { job: job.id, earlier_attempts: earlier_attempts(job), text: text.to_vec() };
+        self.send_if_supported(job.holders(), &report, out);
     }
 
     /// Another holder passes on a report. It may arrive after the next attempt has begun.

@@ -1,6 +1,7 @@
 //! Commands over many queues look at a bounded number of them in each step.
 
 use crate::bus::NodesConf;
+use crate::engine::Seed;
 use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::input::{ClientId, Input};
 use crate::engine::api::policy::PolicyField;
@@ -9,7 +10,7 @@ use crate::engine::api::request::{
     AddJob, GetByPattern, GetJob, Global, QConf, Replication, Request, Wait, With,
 };
 use crate::engine::api::settings::EngineSettings;
-use crate::engine::{Engine, Seed};
+use crate::engine::internal::Engine;
 use crate::types::{Args, BodyArg, Extras, Millis, NodeId, Span, Span32, UnixMillis};
 
 const QUEUES: usize = 10_000;

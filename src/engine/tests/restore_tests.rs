@@ -5,14 +5,15 @@ use std::num::NonZeroU16;
 
 use crate::aof::{Acked, JobRecord, Record, Standing};
 use crate::bus::NodesConf;
+use crate::engine::Seed;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::{ClientId, Control, Input, Persistence};
 use crate::engine::api::request::{AddJob, Replication, Request};
 use crate::engine::api::settings::EngineSettings;
+use crate::engine::internal::Engine;
 use crate::engine::store::journal::Walk;
 use crate::engine::store::lifecycle::due::pause_left;
 use crate::engine::store::restore::Requeueing;
-use crate::engine::{Engine, Seed};
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);

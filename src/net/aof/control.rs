@@ -3,7 +3,8 @@
 use super::{AofError, Load, OpenFile, lock, origin, place, policy};
 use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Names, Origin, Rewriter};
 use crate::disk::OsFiles;
-use crate::engine::{Control, Input, Persistence, Request, Walk, spill};
+use crate::engine::internal::{Control, Input, Request};
+use crate::engine::{Persistence, Walk};
 use crate::net::server::Server;
 
 /// How many slots are visited between two pieces that are written.
@@ -79,7 +80,7 @@ impl Server {
         let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
         let number = chain.logs.last().map_or(1, |last| last + 1);
         let mut rewriter = Rewriter::new(files, names.clone(), &chain);
-        rewriter.allow_references(spill::has_segments(&self.engine));
+        rewriter.allow_references(self.engine.segments().exist());
         let (log, base) = (origin(self.engine.me(), self.now)?, origin(self.engine.me(), self.now)?);
         if let Err(failure) = self.write_all_files(&mut rewriter, number, log, base) {
             // The disk may be full, and the file that is turned on again needs room.

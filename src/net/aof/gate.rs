@@ -7,8 +7,9 @@
 
 use super::{Aof, OpenFile};
 use crate::aof::{Seq, SyncPolicy};
-use crate::bus::Message;
-use crate::engine::{self, Control, Effects, Input, SendTo};
+use crate::bus::internal::Message;
+use crate::engine::internal::{Control, Effects, Input};
+use crate::engine::{self, SendTo};
 use crate::net::bus::Carrier;
 use crate::net::client::{Closing, Hold};
 use crate::net::server::Server;

@@ -7,7 +7,8 @@ use crate::admin::Loading;
 use crate::aof::{LoadError, Loader, MissingFile, Names, Record, Step};
 use crate::config::{Configuration, Setting};
 use crate::disk::{Lock, OsFiles};
-use crate::engine::{Control, Engine, Input, Persistence, Requeueing, spill};
+use crate::engine::internal::{Control, Engine, Input};
+use crate::engine::{Persistence, Requeueing};
 use crate::net::server::Server;
 use crate::net::{bus, tokens};
 use crate::types::{UnixMillis, counted, size_text};
@@ -104,11 +105,11 @@ impl Load {
 
     /// Refuses to start without a segment: it may only have been left behind, and deliveries of its jobs would fail.
     fn check_segments(&self, engine: &Engine) -> Result<(), AofError> {
-        let Some(first) = spill::missing(engine).next() else {
+        let Some(first) = engine.segments().missing().next() else {
             return segments::check_contents(&mut self.files.clone(), &self.names, engine);
         };
         tracing::error!(
-            segments = spill::missing(engine).count(),
+            segments = engine.segments().missing().count(),
             "files with the bodies of jobs are missing; put them back, or drop their jobs with disque-check-aof --fix"
         );
         let needed_by = self.loader.files().last().cloned().unwrap_or_default();
@@ -200,8 +201,8 @@ impl Server {
         }
         let policy = policy(self.config.appendfsync);
         let mut file = OpenFile::start(ready, load.files, policy, load.lock, &self.waker)?;
-        let has_skipped = spill::take_skipped_references(&mut self.engine);
-        if (has_skipped || is_damaged) && spill::has_segments(&self.engine) {
+        let has_skipped = self.engine.segments_mut().take_skipped_references();
+        if (has_skipped || is_damaged) && self.engine.segments().exist() {
             file.keeps_segments = true;
             file.rewrites.ask();
         }

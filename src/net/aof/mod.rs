@@ -31,7 +31,7 @@ use crate::aof::{
 };
 use crate::config::{Configuration, Fsync};
 use crate::disk::{Disk, Lock, LockError, OsFiles, Wake};
-use crate::engine::{Engine, spill};
+use crate::engine::internal::Engine;
 use crate::types::{NodeId, UnixMillis};
 pub(in crate::net) use control::Purpose;
 use gate::HeldMessage;
@@ -202,7 +202,7 @@ impl OpenFile {
         let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
         let number = chain.logs.last().map_or(1, |last| last + 1);
         let mut rewriter = Rewriter::new(files.clone(), names.clone(), &chain);
-        rewriter.allow_references(spill::has_segments(engine));
+        rewriter.allow_references(engine.segments().exist());
         let origin = origin(engine.me(), now)?;
         let log = rewriter
             .make_log(number, origin)

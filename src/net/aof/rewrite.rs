@@ -8,7 +8,8 @@ use crate::admin::AofFacts;
 use crate::aof::{BaseFrames, Failure, HEADER_LEN};
 use crate::config::Configuration;
 use crate::disk::Event;
-use crate::engine::{Engine, Walk, spill};
+use crate::engine::Walk;
+use crate::engine::internal::Engine;
 use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis, size_text};
 
@@ -166,7 +167,7 @@ impl OpenFile {
         let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
         let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
         // The log grows with the spilled bodies and the base does not, so growth alone would start one rewrite after another.
-        let beside_segments = spill::live_bytes(engine).min(config.maxmemory.0.saturating_mul(2));
+        let beside_segments = engine.segments().live_bytes().min(config.maxmemory.0.saturating_mul(2));
         rewrites.min_size =
             if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0.max(beside_segments) };
         rewrites.checked_at = now;
@@ -195,7 +196,7 @@ impl OpenFile {
         let number = rewrites.next_number;
         rewrites.asked = false;
         // Without segments the files return to the format that earlier releases read.
-        let allows_references = spill::has_segments(engine);
+        let allows_references = engine.segments().exist();
         self.allows_references &= allows_references;
         self.disk.allow_references(allows_references);
         rewrites.running = Some(Rewrite {

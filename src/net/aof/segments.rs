@@ -5,22 +5,22 @@ use std::io;
 use super::AofError;
 use crate::aof::{Emptied, Names, SegmentFault, SegmentReader, emptied};
 use crate::disk::OsFiles;
-use crate::engine::{Engine, spill};
+use crate::engine::internal::Engine;
 use crate::types::SegmentKey;
 
 /// Before loading: tells the engine whose bodies were given up on a full disk. True if jobs may be lost instead.
 pub(super) fn note_emptied(files: &mut OsFiles, names: &Names, engine: &mut Engine) -> io::Result<bool> {
     let mut may_have_lost = false;
-    for number in spill::header_only(engine) {
+    for number in engine.segments().header_only() {
         let file = names.segment(number);
         match emptied(files, &file, number)? {
-            Some(Emptied::Marked(key)) => spill::set_emptied(engine, number, key),
+            Some(Emptied::Marked(key)) => engine.segments_mut().set_emptied(number, key),
             Some(Emptied::Unmarked) => {
                 tracing::error!(
                     file,
                     "a segment has lost its bodies; unless version 0.2.0 emptied it on a full disk, jobs are missing"
                 );
-                spill::set_emptied(engine, number, SegmentKey::NONE);
+                engine.segments_mut().set_emptied(number, SegmentKey::NONE);
                 may_have_lost = true;
             }
             None => {}
@@ -33,7 +33,7 @@ pub(super) fn note_emptied(files: &mut OsFiles, names: &Names, engine: &mut Engi
 pub(super) fn check_contents(files: &mut OsFiles, names: &Names, engine: &Engine) -> Result<(), AofError> {
     let mut reader = SegmentReader::default();
     let faulty = |at| Some((at, reader.fault(files, names, at)?));
-    let faults: Vec<_> = spill::last_bodies(engine).filter_map(faulty).collect();
+    let faults: Vec<_> = engine.segments().last_bodies().filter_map(faulty).collect();
     let Some((at, fault)) = faults.first() else { return Ok(()) };
     let what = match fault {
         SegmentFault::CutOff => "is cut off",

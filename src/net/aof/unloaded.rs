@@ -6,7 +6,6 @@ use super::{AofError, place};
 use crate::aof::{FileLayer as _, HEADER_LEN, Names};
 use crate::config::Configuration;
 use crate::disk::OsFiles;
-use crate::engine::spill;
 use crate::net::server::Server;
 use crate::types::UnixMillis;
 
@@ -66,7 +65,7 @@ impl Server {
         }
         let kept = kept_name(&names, self.now);
         let is_ours = |name: &String| {
-            names.segment_number(name).is_some_and(|number| spill::has_segment(&self.engine, number))
+            names.segment_number(name).is_some_and(|number| self.engine.segments().contains(number))
         };
         for name in names.all(&files.list().map_err(AofError::Io)?).into_iter().filter(|name| !is_ours(name))
         {

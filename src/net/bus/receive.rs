@@ -7,9 +7,11 @@ use super::claims::Sender;
 use super::link::Link;
 use super::members::Reach;
 use crate::admin::{Cut, Dropped};
-use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Message, Notice, decode};
+use crate::bus::internal::{Message, decode};
+use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Notice};
 use crate::config::Hostname;
-use crate::engine::{Input, Via, effort, step_notices};
+use crate::engine::Via;
+use crate::engine::internal::Input;
 use crate::net::client::ReadEnd;
 use crate::net::log_limit::Said;
 use crate::net::server::Server;
@@ -117,8 +119,8 @@ impl Server {
                     return Stop::Gone;
                 }
             };
-            let before = effort(&self.engine);
-            let messages = self.take_frame(slot, via, frame) + effort(&self.engine).since(before);
+            let before = self.engine.effort();
+            let messages = self.take_frame(slot, via, frame) + self.engine.effort().since(before);
             *share = share.saturating_sub(messages.max(1));
             match self.bus.links.get(slot) {
                 None => return Stop::Gone,
@@ -209,9 +211,7 @@ impl Server {
     #[inline]
     fn deliver_notices(&mut self, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
         if !notices.is_empty() {
-            self.effects.clear();
-            step_notices(&mut self.engine, self.now, &header.sender, notices, &mut self.effects);
-            self.perform(u32::MAX);
+            self.step(Input::Notices { sender: &header.sender, notices }, u32::MAX);
             notices.clear();
         }
     }

@@ -11,7 +11,7 @@ use super::Bus;
 use super::link::Link;
 use crate::bus::{Admitted, BusError, ClusterMark, ClusterSecrets, FrameWriter, LinkNonce, Session};
 use crate::config::{ClusterAuth, ClusterSecret, Configuration, ValueError};
-use crate::engine::{Control, Input};
+use crate::engine::internal::{Control, Input};
 use crate::net::server::Server;
 
 /// What new links are sealed with.

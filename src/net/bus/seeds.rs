@@ -9,7 +9,7 @@ use mio::Waker;
 use std::sync::Arc;
 
 use crate::config::Seed;
-use crate::engine::{self, Control, Input, UnresolvedSeeds};
+use crate::engine::internal::{Control, Input, UnresolvedSeeds};
 use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis};
 
@@ -139,6 +139,13 @@ impl Server {
         resolver.delay = Millis(resolver.delay.0 * 2).min(LAST_DELAY);
     }
 
+    /// Tells the engine that no seed has been looked up yet.
+    pub(in crate::net) fn announce_seeds(&mut self) {
+        let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
+        let unresolved = UnresolvedSeeds { count, is_pending: count > 0 };
+        self.step(Input::Control(Control::UnresolvedSeeds(unresolved)), u32::MAX);
+    }
+
     /// Tells the engine what was found.
     pub(in crate::net) fn seeds_found(&mut self) {
         while let Some(resolver) = &mut self.resolver
@@ -147,7 +154,7 @@ impl Server {
             if is_last {
                 resolver.asked = false;
             }
-            engine::set_unresolved_seeds(&mut self.engine, unresolved);
+            self.step(Input::Control(Control::UnresolvedSeeds(unresolved)), u32::MAX);
             self.step(Input::Control(Control::Seeds(addresses)), u32::MAX);
         }
     }

@@ -6,7 +6,8 @@ use super::link::{self, Side};
 use super::members::Reach;
 use super::{Bus, Opening};
 use crate::admin::Cut;
-use crate::bus::{Features, Header, LinkNote, Message, Notice};
+use crate::bus::internal::Message;
+use crate::bus::{Features, Header, LinkNote, Notice};
 use crate::config::Configuration;
 use crate::engine::{LinkId, SendTo};
 use crate::net::log_limit::Said;
@@ -106,7 +107,7 @@ impl Bus {
             }
             _ => {}
         }
-        if !link.output.push(header, message, by.now) {
+        if !link.output.push_message(header, message, by.now) {
             return;
         }
         self.traffic.count_message_out();

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use mio::{Events, Poll};
 
 use super::*;
-use crate::bus::{FrameReader, Header, MAX_FRAME_LEN, Message, decode};
+use crate::bus::internal::{Message, decode};
+use crate::bus::{FrameReader, Header, MAX_FRAME_LEN};
 use crate::config::{ByteSize, Configuration};
 use crate::engine::SendTo;
 use crate::net::tokens::{Source, source};

@@ -3,7 +3,7 @@
 
 use super::CHECK_PERIOD;
 use crate::admin::Cut;
-use crate::engine::Input;
+use crate::engine::internal::Input;
 use crate::net::log_limit::Said;
 use crate::net::server::Server;
 use crate::types::Millis;

@@ -6,7 +6,8 @@
 use parking_lot::Mutex;
 
 use super::mailbox::EventLoop;
-use crate::engine::{HandedJob, Input, JobRow};
+use crate::engine::internal::Input;
+use crate::engine::{HandedJob, JobRow};
 
 /// The jobs return to their queues when this is dropped unconfirmed, unless they have been delivered again since.
 #[derive(Debug)]

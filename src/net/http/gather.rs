@@ -7,9 +7,8 @@ use nix::sys::resource::{Resource, getrlimit};
 use super::health::Condition;
 use super::mailbox::Unavailable;
 use super::{App, policy};
-use crate::admin::{
-    self, CpuFacts, MemoryFacts, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics, ServerFacts,
-};
+use crate::admin::internal::MetricsSource;
+use crate::admin::{self, CpuFacts, MemoryFacts, NodeCounts, ProcessFacts, QueueMetrics, ServerFacts};
 use crate::bus::{NodeFlags, NodesConf};
 use crate::engine::QueueFacts;
 use crate::net::process;
@@ -142,11 +141,14 @@ impl Server {
         };
         info.cpu = CpuFacts::default();
         let nodes = node_counts(&self.engine.known_nodes());
-        admin::node_metrics(&MetricsSource { info, leaving: self.engine.is_leaving(), nodes, http: &http })
-            + &admin::memory_metrics(&self.engine.memory_parts())
-            + &admin::schedule_metrics(self.engine.refused_scheduled_jobs())
-            + &admin::tls_metrics(self.certificates.expiry())
-            + &admin::spill_metrics(&self.spill_facts())
+        admin::internal::node_metrics(&MetricsSource {
+            info,
+            leaving: self.engine.is_leaving(),
+            nodes,
+            http: &http,
+            refused_scheduled_jobs: self.engine.schedule_totals().refused,
+            certificate_expiry: self.certificates.expiry(),
+        })
     }
 
     pub(super) fn overview(&mut self) -> Overview {

@@ -56,7 +56,7 @@ impl Server {
             leaving: self.engine.is_leaving(),
             refused: self.engine.cluster_info().refused,
             starting: self.is_starting(),
-            lacks_seeds: engine::lacks_seeds(&self.engine),
+            lacks_seeds: self.engine.lacks_seeds(),
             paused: self.paused_until.map(|until| until.since(self.now)),
             aof_failure: self.aof.failure().map(str::to_owned),
             out_of_memory: self.aof.load.is_none() && self.is_out_of_memory(),
@@ -68,7 +68,7 @@ impl Server {
         self.engine.memory_level() == MemoryLevel::Critical && {
             let mut no_args = [];
             let ids = Args::new(&[], &[], &mut no_args).list_from(0);
-            self.query(engine::Request::Enqueue { ids });
+            self.query(engine::internal::Request::Enqueue { ids });
             self.engine.memory_level() == MemoryLevel::Critical
         }
     }

@@ -13,7 +13,8 @@ use tokio::time::timeout;
 use super::response::Response;
 use super::{HttpTls, Settings, Shared};
 use crate::admin::HttpFacts;
-use crate::engine::{AskPiece, ClientId, Effect, Input, Reply, Request};
+use crate::engine::internal::{Effect, Input, Reply, Request};
+use crate::engine::{AskPiece, ClientId};
 use crate::net::server::Server;
 use crate::types::{JobSearch, NodeId, Piece};
 

@@ -8,7 +8,8 @@ use super::caller::Caller;
 use super::cluster::Queues;
 use super::response::Response;
 use super::{App, json};
-use crate::engine::{QConf, Reply, Request, TopicRequest};
+use crate::engine::internal::{Reply, Request};
+use crate::engine::{QConf, TopicRequest};
 use crate::net::server::Server;
 use crate::types::{EndReason, QueueFigures};
 

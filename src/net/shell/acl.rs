@@ -6,7 +6,7 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use crate::acl::{CATEGORIES, User, names_in};
-use crate::command::{Runs, integer, resolve};
+use crate::command::internal::{Runs, integer, resolve};
 use crate::net::server::Server;
 use crate::resp::Value;
 use crate::types::{Args, Span};

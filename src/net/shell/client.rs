@@ -1,7 +1,7 @@
 //! CLIENT: who is connected, under which name, and making them wait or go.
 
 use crate::admin::{ClientFlags, ClientLine, Kill};
-use crate::command::timeout;
+use crate::command::internal::timeout;
 use crate::net::client::{Client, Closing, ReplyMode};
 use crate::net::server::Server;
 use crate::resp::{Protocol, Value};

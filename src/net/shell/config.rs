@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use crate::config::{Configuration, SetError, Setting, SettingSet};
-use crate::engine::{Control, Input};
+use crate::engine::internal::{Control, Input};
 use crate::net::aof::Purpose;
 use crate::net::durable;
 use crate::net::guard::client_budget;

@@ -1,7 +1,7 @@
 //! Commands about the connection itself: AUTH, HELLO with a version, PING, SELECT, RESET, QUIT.
 
 use crate::acl::Verified;
-use crate::command::{CommandError, integer};
+use crate::command::internal::{CommandError, integer};
 use crate::net::client::{Closing, ReplyMode};
 use crate::net::server::Server;
 use crate::resp::{Protocol, Value};

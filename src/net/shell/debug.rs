@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::command::integer;
-use crate::engine::Request;
+use crate::command::internal::integer;
+use crate::engine::internal::Request;
 use crate::net::server::{Ending, Server};
 use crate::resp::Value;
 use crate::types::{Args, Millis};

@@ -1,9 +1,10 @@
 //! INFO: collects what the other rooms know.
 
+use crate::admin::internal::InfoSource;
 use crate::admin::{
-    self, ClientFacts, ClusterFacts, CpuFacts, InfoSource, JobCounts, MemoryFacts, NameFacts, ServerFacts,
+    self, ClientFacts, ClusterFacts, CpuFacts, JobCounts, MemoryFacts, NameFacts, ServerFacts,
 };
-use crate::command::COMMANDS;
+use crate::command::internal::COMMANDS;
 use crate::engine::EvictionPolicy;
 use crate::net::process;
 use crate::net::server::Server;
@@ -26,11 +27,7 @@ impl Server {
             memory: self.memory_facts(used),
             ..self.counts()
         };
-        let text = admin::render_with(
-            &source,
-            Some((&self.engine.memory_parts(), &self.spill_facts())),
-            args.iter().skip(1),
-        );
+        let text = admin::internal::render(&source, args.iter().skip(1));
         self.reply(slot, Value::bulk(text));
     }
 
@@ -92,14 +89,16 @@ impl Server {
             cluster: self.cluster_facts(),
             bus: self.bus.facts(),
             commands: self.operator.stats.used(&names),
+            memory_parts: Some(self.engine.memory_parts()),
+            spill: Some(self.spill_facts()),
         }
     }
 
     fn name_facts(&self) -> NameFacts {
-        let keys = self.engine.key_totals();
+        let (keys, schedules) = (self.engine.key_totals(), self.engine.schedule_totals());
         NameFacts {
-            schedules: self.engine.active_schedules() as u64,
-            scheduled_jobs: self.engine.scheduled_jobs(),
+            schedules: schedules.active as u64,
+            scheduled_jobs: schedules.added,
             keys_new: keys.added,
             keys_known: keys.found,
         }

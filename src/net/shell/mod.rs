@@ -9,7 +9,8 @@ mod facts;
 
 use super::client::Closing;
 use super::server::{Ending, Server};
-use crate::command::{CommandError, ShellCommand, command_reply, write_command_info};
+use crate::command::internal::{CommandError, ShellCommand, command_reply};
+use crate::command::write_command_info;
 use crate::resp::Value;
 use crate::types::Args;
 

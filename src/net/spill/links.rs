@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::Message;
-use crate::engine::{Effects, Input, LinkId, Outgoing, SendTo};
+use crate::bus::internal::Message;
+use crate::engine::internal::{Effects, Input, Outgoing};
+use crate::engine::{LinkId, SendTo};
 use crate::net::bus::Carrier;
 use crate::net::client::Hold;
 use crate::net::server::Server;

@@ -19,9 +19,9 @@ use super::aof::AofError;
 use super::log_limit::LogLimit;
 use super::server::Server;
 use crate::aof::{Names, list_segments};
-use crate::command::reply::refusal_text;
+use crate::command::internal::refusal_text;
 use crate::disk::{OsFiles, Report, SegmentDisk};
-use crate::engine::{Engine, Refusal, spill};
+use crate::engine::internal::{Engine, Refusal};
 use crate::types::{SpillFacts, SpillState, UnixMillis};
 use links::WaitingMessages;
 use reads::Reads;
@@ -34,7 +34,7 @@ pub(crate) struct Spill {
     place: Option<(OsFiles, Names)>,
     /// `None` until there is a segment.
     disk: Option<SegmentDisk>,
-    writes: Writes,
+    pub(super) writes: Writes,
     pub(super) reads: Reads,
     pub(super) messages: WaitingMessages,
     reclaim: Reclaim,
@@ -44,7 +44,7 @@ pub(crate) struct Spill {
 impl Spill {
     /// The segments that jobs refer to cannot move, so the append-only file stays with them when `dir` changes.
     pub(super) fn fixed_place(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
-        self.place.clone().filter(|_| spill::has_segments(engine))
+        self.place.clone().filter(|_| engine.segments().exist())
     }
 
     /// The append-only file is about to be loaded or written here. Tells the engine of the segments that it does not know.
@@ -54,15 +54,15 @@ impl Spill {
         engine: &mut Engine,
         waker: &Arc<Waker>,
     ) -> Result<(), AofError> {
-        if !spill::has_segments(engine) {
+        if !engine.segments().exist() {
             self.disk = None;
             for (number, size) in list_segments(&mut files, &names).map_err(AofError::Io)? {
-                spill::set_segment_size(engine, number, Some(size));
+                engine.segments_mut().set_size(number, Some(size));
             }
         }
         self.place = Some((files, names));
         self.reclaim.forget_positions();
-        if spill::has_segments(engine) {
+        if engine.segments().exist() {
             self.start_disk(waker).map_err(AofError::Io)?;
         }
         Ok(())
@@ -114,7 +114,7 @@ impl Server {
         self.spill.place.as_ref().filter(|_| self.aof.load.is_none())?;
         let Spill { reads, messages, reclaim, .. } = &self.spill;
         [
-            spill::next_work(&self.engine),
+            self.engine.segments().next_work(),
             reads.next_deadline(),
             messages.next_deadline(),
             reclaim.next_deadline(),
@@ -129,8 +129,10 @@ impl Server {
             self.config.appendonly && self.config.spill_max_bytes.0 > 0 && self.config.maxmemory.0 > 0;
         match self.spill.writes.trouble {
             _ if !is_on => SpillState::Off,
-            _ if spill::is_full(&self.engine) => SpillState::Full,
-            Some(trouble) if spill::next_work(&self.engine).is_some() || self.spill.writes.is_writing() => {
+            _ if self.engine.segments().is_full() => SpillState::Full,
+            Some(trouble)
+                if self.engine.segments().next_work().is_some() || self.spill.writes.is_writing() =>
+            {
                 trouble
             }
             _ => SpillState::Ok,
@@ -142,7 +144,7 @@ impl Server {
             state: self.spill_state(),
             max_bytes: self.config.spill_max_bytes.0,
             written_bytes: self.spill.writes.written_bytes,
-            ..spill::facts(&self.engine)
+            ..self.engine.segments().facts()
         };
         self.spill.reads.add_facts(&mut facts);
         facts

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Spill;
-use crate::engine::spill::{self, Fetch};
-use crate::engine::{Effect, Effects, HandedJob};
+use crate::engine::HandedJob;
+use crate::engine::internal::{Effect, Effects, Fetch, Input, SpillInput};
 use crate::net::log_limit::Said;
 use crate::net::server::Server;
 use crate::types::{Millis, PendingBody, ReadFailure, SpillFacts, UnixMillis};
@@ -33,7 +33,7 @@ pub(crate) struct Reads {
     total: u64,
     cached: u64,
     errors: u64,
-    corrupt: u64,
+    pub(in crate::net) corrupt: u64,
 }
 
 impl Reads {
@@ -46,10 +46,6 @@ impl Reads {
 
     pub(super) fn needs(&self, segment: u32) -> bool {
         self.pending.contains_key(&segment)
-    }
-
-    pub(super) fn count_corrupt(&mut self, bodies: u64) {
-        self.corrupt += bodies;
     }
 
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
@@ -107,7 +103,7 @@ impl Server {
                 reads.pending.remove(&body.at().segment);
             }
         }
-        spill::set_reads_behind(&mut self.engine, reads.pending_bytes > BEHIND_BYTES);
+        self.engine.segments_mut().set_reads_behind(reads.pending_bytes > BEHIND_BYTES);
         // Links close first, so that what the engine says about a corrupt body is not lost with them.
         self.release_waiting_messages();
         finished.iter().filter(|body| body.failure().is_some()).for_each(|body| self.read_failed(body));
@@ -131,25 +127,18 @@ impl Server {
                 tracing::error!(job = %body.job(), segment = body.at().segment, unsaid, "a spilled body cannot be read");
             }
         }
-        self.effects.clear();
-        let was_dropped = spill::read_failed(&mut self.engine, self.now, body, &mut self.effects);
-        self.spill.reads.corrupt += u64::from(was_dropped);
-        self.perform(u32::MAX);
+        self.step(Input::Spill(SpillInput::ReadFailed(body)), u32::MAX);
     }
 
     /// The connection of a worker is closed because the body of this job could not be read.
     pub(in crate::net) fn postpone_unread(&mut self, job: &HandedJob) {
-        self.effects.clear();
-        spill::postpone(&mut self.engine, self.now, job, &mut self.effects);
-        self.perform(u32::MAX);
+        self.step(Input::Spill(SpillInput::Postpone(job)), u32::MAX);
     }
 
     fn resume_fetches(&mut self) {
         let is_complete = |fetch: &mut Fetch| fetch.bodies.iter().rev().all(PendingBody::is_complete);
         for fetch in self.spill.reads.fetches.extract_if(.., is_complete).collect::<Vec<_>>() {
-            self.effects.clear();
-            spill::resume(&mut self.engine, self.now, fetch, &mut self.effects);
-            self.perform(u32::MAX);
+            self.step(Input::Spill(SpillInput::Resume(Box::new(fetch))), u32::MAX);
         }
     }
 
@@ -160,8 +149,6 @@ impl Server {
         reads.clients.retain(|slot| self.clients.get(*slot).is_some());
         let clients = reads.clients.iter().filter_map(|slot| waiting(*slot));
         let jobs: Vec<HandedJob> = clients.flat_map(|client| client.handed.unsent()).collect();
-        self.effects.clear();
-        spill::renew_leases(&mut self.engine, self.now, &jobs, &mut self.effects);
-        self.perform(u32::MAX);
+        self.step(Input::Spill(SpillInput::RenewLeases(&jobs)), u32::MAX);
     }
 }

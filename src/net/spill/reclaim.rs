@@ -2,7 +2,6 @@
 
 use crate::aof::Seq;
 use crate::disk::Order;
-use crate::engine::spill;
 use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis};
 
@@ -33,18 +32,21 @@ impl Server {
     pub(super) fn reclaim_segments(&mut self) {
         let reclaim = &mut self.spill.reclaim;
         reclaim.retry_at.take_if(|at| *at <= self.now);
-        if reclaim.ordered > 0 || reclaim.retry_at.is_some() || spill::unused(&self.engine).next().is_none() {
+        if reclaim.ordered > 0
+            || reclaim.retry_at.is_some()
+            || self.engine.segments().unused().next().is_none()
+        {
             return;
         }
         let Some(file) = self.aof.file.as_mut().filter(|file| file.has_all_releases()) else { return };
         let is_idle = |number: &u32| !self.spill.reads.needs(*number);
         let order = if file.is_out_of_space() {
             // The log needs room before it can record that these jobs are over.
-            Order::Empty(spill::finished(&self.engine).filter(is_idle).collect())
+            Order::Empty(self.engine.segments().finished().filter(is_idle).collect())
         } else {
             let (numbers, position) = reclaim
                 .unused
-                .get_or_insert_with(|| (spill::unused(&self.engine).collect(), file.position()));
+                .get_or_insert_with(|| (self.engine.segments().unused().collect(), file.position()));
             if !file.await_durable(*position) {
                 return;
             }
@@ -61,7 +63,7 @@ impl Server {
     }
 
     pub(super) fn segments_freed(&mut self, sizes: &[(u32, Option<u64>)]) {
-        sizes.iter().for_each(|(number, size)| spill::set_segment_size(&mut self.engine, *number, *size));
+        sizes.iter().for_each(|(number, size)| self.engine.segments_mut().set_size(*number, *size));
         if sizes.len() < std::mem::take(&mut self.spill.reclaim.ordered) {
             self.spill.reclaim.retry_at = Some(self.now + RETRY_PAUSE);
         }

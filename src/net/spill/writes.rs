@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::aof::{Failure, NewSegment, Unmoved};
 use crate::disk::{NotWritten, Order};
-use crate::engine::spill::{self, SpillLimits};
+use crate::engine::internal::{Input, SpillInput, SpillLimits};
 use crate::net::aof::References;
 use crate::net::log_limit::Said;
 use crate::net::process::resident_bytes;
@@ -12,7 +12,9 @@ use crate::net::server::Server;
 use crate::types::{SpillState, size_text};
 
 #[derive(Debug, Default)]
-pub(super) struct Writes {
+pub(in crate::net) struct Writes {
+    /// Segments that the engine has just built.
+    pub(in crate::net) built: Vec<Arc<NewSegment>>,
     /// How many segments the thread has not reported yet.
     ordered: usize,
     /// Durable segments that wait for a log in which records may refer to them.
@@ -32,18 +34,17 @@ impl Writes {
 impl Server {
     pub(super) fn write_segments(&mut self) {
         let limits = SpillLimits::new(self.config.maxmemory.0, self.config.spill_max_bytes.0);
-        spill::set_limits(&mut self.engine, limits.filter(|_| self.aof.is_working()));
+        self.engine.segments_mut().set_limits(limits.filter(|_| self.aof.is_working()));
         if !self.spill.writes.durable.is_empty() {
             self.report_durable_segments();
         }
-        if spill::next_work(&self.engine).is_some_and(|at| at <= self.now) {
-            self.effects.clear();
-            let worked = spill::work(&mut self.engine, self.now, &mut self.effects);
-            self.perform(u32::MAX);
-            self.spill.reads.count_corrupt(worked.corrupt);
-            worked.to_write.into_iter().for_each(|segment| self.order_segment(segment));
+        if self.engine.segments().next_work().is_some_and(|at| at <= self.now) {
+            self.step(Input::Spill(SpillInput::Work), u32::MAX);
+            std::mem::take(&mut self.spill.writes.built)
+                .into_iter()
+                .for_each(|segment| self.order_segment(segment));
         }
-        let throttles = spill::is_behind(&self.engine);
+        let throttles = self.engine.segments().is_behind();
         if std::mem::replace(&mut self.spill.writes.throttles, throttles) && !throttles {
             self.resume_held_clients();
         }
@@ -102,7 +103,7 @@ impl Server {
                 tracing::error!(call, reason, "bodies stay in memory: a segment cannot be written");
             }
         }
-        spill::written(&mut self.engine, self.now, number, None);
+        self.step(Input::Spill(SpillInput::Written { number, result: None }), u32::MAX);
     }
 
     fn report_durable_segments(&mut self) {
@@ -113,11 +114,11 @@ impl Server {
         for (number, unmoved) in std::mem::take(&mut self.spill.writes.durable) {
             let unmoved = Some(unmoved).filter(|_| references == References::Allowed);
             let is_unused = unmoved.is_none();
-            spill::written(&mut self.engine, self.now, number, unmoved);
+            self.step(Input::Spill(SpillInput::Written { number, result: unmoved }), u32::MAX);
             if is_unused {
                 self.spill.writes.trouble = Some(SpillState::Error);
                 // Its size does not matter: it is only to be deleted.
-                spill::set_segment_size(&mut self.engine, number, Some(0));
+                self.engine.segments_mut().set_size(number, Some(0));
             }
         }
     }

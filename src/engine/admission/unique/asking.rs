@@ -3,7 +3,8 @@
 use rand::Rng as _;
 
 use super::{Known, SearchStage, Searches, Wish, find_key, show};
-use crate::bus::{KeyAnswer, KeyStage, Message};
+use crate::bus::internal::Message;
+use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::cluster::placement::PlaceName;

@@ -7,7 +7,7 @@ use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::reply::{PartialCause, Refusal, Reply};
 use crate::engine::api::request::{AddJob, OnceAdded, Unique};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::replication::pending::Then;
@@ -18,7 +18,7 @@ use crate::engine::store::Store;
 use crate::engine::store::key_index::mark_of;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::REPLACES;
-use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis, counted};
+use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
 
 impl Searches {
     /// Whether a job with the key settles what the first asker wants. If not, the search goes on as if the key were free.
@@ -129,11 +129,10 @@ impl Searches {
             let silent = may_hold_it.without(search.asked.without(self.unheard)).len();
             return match self.pop_front(store, key) {
                 (client, Wish::Show) => answer_key(client, Reply::NoSuchJob, out),
-                (Some(client), _) if silent > 0 => out.refuse_partial(
-                    client,
-                    0,
-                    &format!("{} did not answer", counted(silent, "node", "nodes")),
-                ),
+                (Some(client), _) if silent > 0 => {
+                    let cause = PartialCause::Unanswered(silent);
+                    out.reply(client, Reply::Refused(Refusal::Partial { jobs: 0, cause }));
+                }
                 (client, _) => answer_key(client, Reply::Int(0), out),
             };
         };

@@ -4,7 +4,6 @@
 //! add up such a reply check its size before they build it.
 
 use super::Effects;
-use crate::engine::api::reply::{Refusal, Reply};
 
 /// Socket buffers take a few megabytes, so smaller replies can be sent whatever the limit of the connections is.
 const MIN_LIMIT: u64 = 16 << 20;
@@ -71,20 +70,5 @@ impl Effects {
     /// Whether parts of these sizes fit into one reply.
     pub(crate) fn fits_reply(&self, mut sizes: impl Iterator<Item = usize>) -> bool {
         sizes.try_fold(self.reply_size.limit, usize::checked_sub).is_some()
-    }
-
-    /// The refusal that replaces a reply beyond the limit. It must be the next effect.
-    pub(crate) fn reply_too_large(&mut self) -> Reply {
-        self.too_large("ERR The reply would exceed maxmemory-clients; ask for less at once")
-    }
-
-    /// The same for a command whose records would not fit into memory.
-    pub(crate) fn records_too_large(&mut self) -> Reply {
-        self.too_large("OOM The AOF records of this command would exceed maxmemory; send fewer jobs at once")
-    }
-
-    fn too_large(&mut self, text: &str) -> Reply {
-        self.explanations.push((self.list.len(), text.to_owned()));
-        Reply::Refused(Refusal::OutOfMemory)
     }
 }

@@ -5,7 +5,8 @@
 //! elected, and while the network is cut each side has its own. What it knows is told again when another node takes its
 //! place, and now and then in any case. Nodes of Disque 1.0-rc1 do not take part; they are asked as they ask (`transfer.rs`).
 
-use crate::bus::{Matching, Message};
+use crate::bus::Matching;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
 use crate::engine::runtime::handles::QueueId;

@@ -5,7 +5,8 @@
 //! A node that gives a job away stays one of its holders, and the one that takes it becomes one. A node that has a copy
 //! already gets only the job's ID: TAKEJOBS.
 
-use crate::bus::{Features, MAX_JOBS, Message, Notice};
+use crate::bus::internal::Message;
+use crate::bus::{Features, MAX_JOBS, Notice};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::request::states::JobState;
 use crate::engine::delivery::Delivery;

@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 
 use super::moving::{self, MOST_IN_TRANSIT, MOST_TASKS};
-use crate::bus::{Extension, Message};
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::reply::{PartialCause, Refusal, Reply};
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::features::query::dashboard;
@@ -24,7 +24,7 @@ use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
-use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, UnixMillis, counted};
+use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many jobs one piece handles at most.
 const MOST_AT_ONCE: usize = 200;
@@ -55,12 +55,12 @@ impl Omission {
         known.find(|cause| *cause as u64 == number).unwrap_or(Omission::Other)
     }
 
-    const fn text(self) -> &'static str {
+    const fn cause(self) -> PartialCause {
         match self {
-            Omission::Busy => "a node is busy with too many such commands",
-            Omission::Refused => "a queue refuses dead letters: it is full, paused or short of memory",
-            Omission::Unreadable => "a node could not read spilled bodies",
-            Omission::Other => "a node left jobs out",
+            Omission::Busy => PartialCause::Busy,
+            Omission::Refused => PartialCause::Refused,
+            Omission::Unreadable => PartialCause::Unreadable,
+            Omission::Other => PartialCause::Other,
         }
     }
 }
@@ -246,8 +246,8 @@ impl BulkOperations {
             self.count_message(store, NodeIndex::MYSELF, number, jobs, out);
         } else if let Some(node) = store.nodes.find_member(&asked_by) {
             if let Some(cause) = cause {
-                let incomplete = Extension::OrderIncomplete { request: number, cause };
-                store.send_extension(NodeSet::only(node), JobId::from_bytes([0; 24]), &incomplete, out);
+                let incomplete = Message::OrderIncomplete { request: number, cause };
+                store.send_if_supported(NodeSet::only(node), &incomplete, out);
             }
             store.nodes.send(node, Outgoing::Other(Box::new(Message::OrderDone { number, jobs })), out);
         }
@@ -361,13 +361,10 @@ fn answer_count(store: &mut Store, gathered: Gathered<Operation>, out: &mut Effe
     };
     let cause = match missing {
         _ if is_single && tally.jobs > 0 => None,
-        0 => tally.omission.map(|omission| omission.text().to_owned()),
-        _ => Some(format!("{} did not answer", counted(missing, "node", "nodes"))),
+        0 => tally.omission.map(Omission::cause),
+        _ => Some(PartialCause::Unanswered(missing)),
     };
     let Some(client) = client.filter(|client| store.rt.blocked.waits_for(*client).is_some()) else { return };
-    let Some(cause) = cause else {
-        return store.rt.blocked.answer(client, Reply::Int(tally.jobs as i64), out);
-    };
-    store.rt.blocked.remove(client);
-    out.refuse_partial(client, tally.jobs, &cause);
+    let partial = |cause| Reply::Refused(Refusal::Partial { jobs: tally.jobs, cause });
+    store.rt.blocked.answer(client, cause.map_or(Reply::Int(tally.jobs as i64), partial), out);
 }

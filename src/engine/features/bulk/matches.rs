@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::moving::{MOST_TASKS, TICK};
-use crate::bus::{Extension, Message};
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -140,8 +140,8 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
     if jobs.is_empty() {
         shipment.next_at = store.rt.now + SEARCH_PAUSE;
         if !shipment.matches.is_searching() {
-            let end = Extension::Shipped(shipment.queue.to_vec().into());
-            store.send_extension(NodeSet::only(to), JobId::from_bytes([0; 24]), &end, out);
+            let end = Message::Shipped { queue: shipment.queue.to_vec().into() };
+            store.send_if_supported(NodeSet::only(to), &end, out);
         }
         return shipment.matches.is_searching();
     }

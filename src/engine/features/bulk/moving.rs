@@ -13,7 +13,8 @@
 //! end, or if this node begins to leave: a leaving node must not fetch jobs.
 
 use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
-use crate::bus::{Features, MAX_JOBS, Message};
+use crate::bus::internal::Message;
+use crate::bus::{Features, MAX_JOBS};
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::Effects;

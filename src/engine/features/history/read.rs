@@ -7,7 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::{Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
@@ -233,10 +234,7 @@ impl Readings {
         // A reader that pages on would never see the jobs of a slow node. Those of a failed node are lost with it.
         let silent = missing.intersection(store.nodes.alive()).len();
         if silent > 0 {
-            let text = format!(
-                "NOREPL {silent} of the nodes did not answer, so retained jobs may be missing. Try again"
-            );
-            out.refuse(client, Refusal::NotEnoughNodes, text);
+            out.reply(client, Reply::Refused(Refusal::RetainedUnanswered(silent)));
         } else if let Some(from) = next.filter(|next| *next > reading.from && !reading.is_full()) {
             self.paused.push_back(Reading { from, told: Ctime(u64::MAX), ..reading });
             store.rt.work_by(store.rt.now);

@@ -179,9 +179,7 @@ impl Replays {
         if known.is_some_and(|at| {
             tasks[at].is_running() && (name != Some(&tasks[at].name) || *into != *tasks[at].into)
         }) {
-            let text =
-                "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
-            return out.refuse(client, Refusal::TooManyReplays, text.into());
+            return out.reply(client, Reply::Refused(Refusal::IsReplaying));
         }
         known.into_iter().for_each(|at| drop(tasks.remove(at)));
         if tasks.len() >= MOST_TASKS {

@@ -8,7 +8,8 @@
 //! Nodes that do not know such messages are told of pauses of single queues with PAUSE, as by RC1.
 
 use super::transfers::Transfers;
-use crate::bus::{Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::policy::binding::BIND;
 use crate::engine::runtime::event::Event;

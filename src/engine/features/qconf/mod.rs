@@ -77,7 +77,7 @@ fn get(store: &Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -
     let rows: Vec<Vec<Vec<u8>>> =
         found.map(|(field, (value, source))| vec![field.name().into(), value, source.text()]).collect();
     if !out.fits_reply(places.iter().map(|at| ROW_BYTES + rows[*at].iter().map(Vec::len).sum::<usize>())) {
-        return out.reply_too_large();
+        return Reply::Refused(Refusal::ReplyTooLarge);
     }
     Reply::Words(places.iter().map(|at| rows[*at].clone()).collect())
 }

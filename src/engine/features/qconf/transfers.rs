@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::Message;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::store::Store;
 use crate::engine::store::policy::ROWS;

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use super::global;
 use super::scan::active_part;
-use crate::bus::Message;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Reply;

@@ -1,7 +1,7 @@
 //! Looking without touching: SHOW, QLEN, QPEEK, QSTAT.
 
 use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::{QueueDetails, Reply};
+use crate::engine::api::reply::{QueueDetails, Refusal, Reply};
 use crate::engine::api::request::With;
 use crate::engine::api::request::states::JobState;
 use crate::engine::store::Store;
@@ -30,7 +30,7 @@ pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) ->
             _ => out.fits_reply(queue.iter_rev(&store.jobs).take(wanted).map(size)),
         };
         if !fits {
-            return out.reply_too_large();
+            return Reply::Refused(Refusal::ReplyTooLarge);
         }
         let mut show = |index| {
             let job: &Job = &store.jobs[index];

@@ -4,7 +4,7 @@
 //! once; a cursor from nowhere at worst skips some.
 
 use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::Reply;
+use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
 use crate::engine::runtime::handles::QueueId;
@@ -108,7 +108,7 @@ pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>, out: &mut Effects) -
     }
     match request.reply {
         JScanReply::Id => Reply::JobScan { cursor, jobs: ids },
-        JScanReply::All if bytes > limit => out.reply_too_large(),
+        JScanReply::All if bytes > limit => Reply::Refused(Refusal::ReplyTooLarge),
         JScanReply::All => Reply::JobScanAll { cursor, jobs },
     }
 }

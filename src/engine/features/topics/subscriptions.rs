@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bus::{Matching, Message};
+use crate::bus::Matching;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::request::{Order, QConf};

@@ -59,7 +59,7 @@ impl Store {
         // Bound jobs share their body, but their records do not.
         let bound_queues = extras.get(TARGETS).map_or(0, |targets| Pairs::new(targets).count());
         if self.exceeds_log_limit(bound_queues * added.bytes as usize) {
-            return Err(Refusal::OutOfMemory);
+            return Err(Refusal::FanOutTooLarge);
         }
         let body = added.bytes as usize / jobs.max(1);
         let fits = |fan_out: usize| {

@@ -8,10 +8,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::{Extension, Features};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::store::Store;
-use crate::types::{HybridClock, JobId, Millis, NodeId, NodeIndex, PolicyRow, UnixMillis};
+use crate::types::{HybridClock, Millis, NodeId, NodeIndex, PolicyRow, UnixMillis};
 
 /// The shortest time between two proposals that fail, and between two confirmations of one proposal.
 const RETRY: Millis = Millis(2000);
@@ -111,8 +112,8 @@ impl Store {
         // The shell sends no confirmation if this fails.
         self.storing_policies.not_later_than(UnixMillis(0));
         self.save_changed_nodes(out);
-        let message = Extension::DeletionsStored { until: proposal.0, digest: proposal.1 };
-        self.send_extension(self.nodes.members(), JobId::from_bytes([0; 24]), &message, out);
+        let message = Message::DeletionsStored { until: proposal.0, digest: proposal.1 };
+        self.send_if_supported(self.nodes.members(), &message, out);
     }
 
     /// Whether a row from another node is a tombstone that this node has just dropped.

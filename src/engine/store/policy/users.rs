@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use super::ROWS;
 use super::map::{Cursor, PolicyMap, VALUE_BYTES};
-use crate::bus::{Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{UserRules, UsersChange};
 use crate::engine::store::Store;

@@ -198,19 +198,19 @@ impl Store {
         self.spiller.under_way.push(UnderWay { segment: Arc::clone(&segment), owners, unmoved: None });
         if !compacts && self.memory.segments.totals().size > limits.max_bytes {
             // Its last body is too long for what is left.
-            self.segment_was_written(segment.number(), None);
+            self.segment_was_written(self.rt.now, segment.number(), None);
             return None;
         }
         Some(segment)
     }
 
     /// The driver has made a segment durable, or has failed to.
-    pub(crate) fn segment_was_written(&mut self, number: u32, result: Option<Unmoved>) {
+    pub(crate) fn segment_was_written(&mut self, now: UnixMillis, number: u32, result: Option<Unmoved>) {
         let under_way = &mut self.spiller.under_way;
         let Some(at) = under_way.iter().position(|new| new.segment.number() == number) else { return };
         let is_compaction = under_way[at].segment.is_compaction();
         if !is_compaction {
-            self.spiller.retry_at = result.is_none().then(|| self.rt.now + RETRY_PAUSE);
+            self.spiller.retry_at = result.is_none().then(|| self.rt.now.max(now) + RETRY_PAUSE);
         }
         if let Some(unmoved) = result {
             under_way[at].unmoved = Some(unmoved.into_iter().collect());

@@ -1,0 +1,73 @@
+//! Copies of the fields of messages that borrow nothing.
+
+use std::borrow::Cow;
+
+use super::{Gossip, Keepalive, Notice, Totals};
+use crate::bus::words::{GroupWord, KeyAnswer, Matching, Sibling};
+use crate::types::{
+    Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
+    PolicyRow, QueueFigures,
+};
+
+pub(super) trait ToStatic {
+    type Static;
+
+    fn to_static(&self) -> Self::Static;
+}
+
+macro_rules! to_static {
+    (owned: $($owned:ty),+; borrowing: $($borrowing:ident),+;) => {
+        $(impl ToStatic for $owned {
+            type Static = $owned;
+
+            fn to_static(&self) -> $owned {
+                <$owned as Clone>::clone(self)
+            }
+        })+
+        $(impl ToStatic for $borrowing<'_> {
+            type Static = $borrowing<'static>;
+
+            fn to_static(&self) -> $borrowing<'static> {
+                $borrowing::to_static(self)
+            }
+        })+
+    };
+}
+
+to_static! {
+    owned: bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, bool), Ctime, EndReason, Gossip, GroupWord, HybridClock, JobId,
+        Keepalive, KeyAnswer, KeyMark, Matching, Millis, NodeId, Notice, PolicyRow, QueueFigures, Totals;
+    borrowing: Extras, JobImage, JobSearch, Piece, Sibling;
+}
+
+impl<T: Clone + 'static> ToStatic for Cow<'_, [T]> {
+    type Static = Cow<'static, [T]>;
+
+    fn to_static(&self) -> Self::Static {
+        self.to_vec().into()
+    }
+}
+
+impl<T: ToStatic> ToStatic for Box<T> {
+    type Static = Box<T::Static>;
+
+    fn to_static(&self) -> Self::Static {
+        Box::new(T::to_static(self))
+    }
+}
+
+impl<T: ToStatic> ToStatic for Option<T> {
+    type Static = Option<T::Static>;
+
+    fn to_static(&self) -> Self::Static {
+        self.as_ref().map(T::to_static)
+    }
+}
+
+impl<T: ToStatic> ToStatic for Vec<T> {
+    type Static = Vec<T::Static>;
+
+    fn to_static(&self) -> Self::Static {
+        self.iter().map(T::to_static).collect()
+    }
+}

@@ -1,0 +1,95 @@
+//! The released items of `acl`.
+
+use super::command::{CommandSpec, ShellCommand};
+use super::engine::Request;
+use crate::acl::touch::{moved_into, needs_of_cron, needs_of_qconf, needs_of_topic};
+use crate::acl::{Denied, Need, Right, User, internal};
+use crate::engine::{Global, KeyRequest, OnceAdded, ReplayJobs};
+use crate::types::{Args, JobId};
+
+impl User {
+    /// Whether a command is among its commands. Single subcommands may be exceptions.
+    pub fn may_run(&self, spec: &CommandSpec) -> Result<(), Denied> {
+        self.may_run_command(&spec.to_core())
+    }
+}
+
+/// The commands of a category; `None` if there is no such category.
+pub fn commands_of(category: &[u8]) -> Option<impl Iterator<Item = &'static CommandSpec>> {
+    Some(internal::commands_of(category)?.filter_map(CommandSpec::released))
+}
+
+/// What a command of the shell needs, if it needs anything.
+pub fn shell_needs(command: ShellCommand, args: &Args<'_>) -> Option<Need<'static>> {
+    internal::shell_needs(command.to_core(), args)
+}
+
+// Needs borrow from their request, so it cannot be converted first. A test compares this function with the core's.
+/// Tells all that a request needs.
+pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
+    let mut jobs = |ids: &crate::types::ArgList<'a>, right| {
+        ids.iter().filter_map(|id| JobId::parse(id).ok()).for_each(|id| see(Need::Job(id, right)));
+    };
+    match request {
+        Request::AddJob(add) => see(Need::Queue(add.queue, Right::Write)),
+        Request::AddJobs(add) => see(Need::Queue(add.model.queue, Right::Write)),
+        Request::AddUnique(add) => {
+            see(Need::Queue(add.job.queue, Right::Write));
+            if let Some(OnceAdded::EndJob { id, .. }) = &add.unique.once_added {
+                see(Need::Job(*id, Right::Read));
+            }
+        }
+        Request::Key(KeyRequest::Show { queue, .. }) => see(Need::Queue(queue, Right::Read)),
+        Request::Key(KeyRequest::Cancel { queue, .. }) => see(Need::Queue(queue, Right::Write)),
+        Request::GetJob(get) => get.queues.iter().for_each(|queue| see(Need::Queue(queue, Right::Read))),
+        Request::GetByPattern(get) => see(Need::Queue(get.pattern, Right::Read)),
+        Request::WaitJob(wait) => jobs(&wait.ids, Right::Read),
+        Request::AckJob { ids, .. }
+        | Request::FastAck { ids }
+        | Request::DelJob { ids }
+        | Request::Enqueue { ids }
+        | Request::Nack { ids, .. }
+        | Request::Dequeue { ids } => jobs(ids, Right::Read),
+        Request::Fenced(fenced) => see(Need::Job(fenced.id, Right::Read)),
+        Request::Cancel { ids } => jobs(ids, Right::Write),
+        Request::Working { id, .. } | Request::Show { id, .. } => {
+            id.iter().for_each(|id| see(Need::Job(*id, Right::Read)));
+        }
+        Request::QLen { queue }
+        | Request::QPeek { queue, .. }
+        | Request::QStat { queue }
+        | Request::Global(Global::Len(queue) | Global::Queue(queue))
+        | Request::Pause { queue, change: None, broadcast: false } => see(Need::Queue(queue, Right::Read)),
+        Request::Pause { queue, .. } | Request::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
+        Request::QConf(request) => needs_of_qconf(request, see),
+        Request::Move { from, what } => {
+            see(Need::Queue(from, Right::Both));
+            moved_into(what).into_iter().for_each(see);
+        }
+        Request::ReadKept(read) => see(Need::Queue(read.queue, Right::Read)),
+        Request::Replay { queue, what } => {
+            see(Need::Queue(queue, Right::Both));
+            if let ReplayJobs::Start { into: Some(into), .. } = &**what {
+                see(Need::Queue(into, Right::Write));
+            }
+        }
+        Request::Topic(topic) => needs_of_topic(topic, see),
+        Request::JScan(scan) => match (scan.queue, &scan.filter) {
+            (Some(queue), _) => see(Need::Queue(queue, Right::Read)),
+            // The cursor would tell whether jobs of others pass the filter.
+            (None, Some(_)) => see(Need::Queue(b"*", Right::Read)),
+            // The shell takes out of the reply what is not the user's, as it does for QSCAN.
+            (None, None) => {}
+        },
+        Request::QScan(_) => {}
+        Request::Order { search, .. } => {
+            see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
+        }
+        Request::Cron(cron) => needs_of_cron(cron, see),
+        Request::AskPiece(_) => see(Need::AllQueues),
+        // The cursor of this scan is made of the name of a queue.
+        Request::Global(Global::Scan { .. }) => see(Need::Queue(b"*", Right::Read)),
+        Request::Hello => {}
+        Request::Cluster(_) | Request::FlushAll => see(Need::Operator),
+    }
+}

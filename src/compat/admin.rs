@@ -1,0 +1,105 @@
+//! The released items of `admin`.
+
+use crate::admin::{
+    AofFacts, BusFacts, ClientFacts, ClusterFacts, CommandUse, CpuFacts, Histogram, HttpFacts, JobCounts,
+    Loading, MemoryFacts, NameFacts, NodeCounts, ServerFacts, Traffic, internal,
+};
+use crate::types::UnixMillis;
+
+/// Everything INFO tells.
+#[derive(Clone, Debug)]
+pub struct InfoSource<'a> {
+    /// The time of the request; [`Traffic::turn`] must have heard of it.
+    pub now: UnixMillis,
+    /// The process.
+    pub server: ServerFacts<'a>,
+    /// The connections.
+    pub clients: ClientFacts,
+    /// The memory.
+    pub memory: MemoryFacts<'a>,
+    /// Jobs that this node knows, in any state.
+    pub registered_jobs: u64,
+    /// The jobs by state, if somebody counts them.
+    pub jobs: Option<JobCounts>,
+    /// Queues in memory, empty ones included.
+    pub registered_queues: u64,
+    /// Schedules and unique jobs.
+    pub names: NameFacts,
+    /// How far the AOF is loaded, if it is being loaded.
+    pub loading: Option<Loading>,
+    /// The append-only file.
+    pub aof: AofFacts,
+    /// Totals and rates.
+    pub traffic: &'a Traffic,
+    /// How long the turns of the event loop took.
+    pub loop_turns: &'a Histogram,
+    /// The processor.
+    pub cpu: CpuFacts,
+    /// The other nodes.
+    pub cluster: ClusterFacts,
+    /// The links to them.
+    pub bus: BusFacts<'a>,
+    /// The commands that ran, in the order to show.
+    pub commands: Vec<CommandUse<'a>>,
+}
+
+/// What the metrics of a node are made of.
+#[derive(Clone, Debug)]
+pub struct MetricsSource<'a> {
+    /// What INFO tells.
+    pub info: InfoSource<'a>,
+    /// Whether this node is leaving its cluster.
+    pub leaving: bool,
+    /// The nodes of the cluster by their state as this node sees it.
+    pub nodes: NodeCounts,
+    /// What serving HTTP has cost.
+    pub http: &'a HttpFacts,
+}
+
+impl<'a> InfoSource<'a> {
+    fn to_core(&self) -> internal::InfoSource<'a> {
+        internal::InfoSource {
+            now: self.now,
+            server: self.server.clone(),
+            clients: self.clients,
+            memory: self.memory,
+            registered_jobs: self.registered_jobs,
+            jobs: self.jobs,
+            registered_queues: self.registered_queues,
+            names: self.names,
+            loading: self.loading,
+            aof: self.aof,
+            traffic: self.traffic,
+            loop_turns: self.loop_turns,
+            cpu: self.cpu,
+            cluster: self.cluster,
+            bus: self.bus,
+            commands: self.commands.clone(),
+            memory_parts: None,
+            spill: None,
+        }
+    }
+}
+
+/// The text of INFO: of the sections that are named, each once, in their own order. A section that does not exist is
+/// empty.
+///
+/// `default` and no name mean all sections but commandstats, `all` and `everything` mean all.
+pub fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u8]>) -> String {
+    internal::render(&source.to_core(), sections)
+}
+
+/// The metrics of the node.
+pub fn node_metrics(source: &MetricsSource<'_>) -> String {
+    let mut text = internal::node_metrics(&internal::MetricsSource {
+        info: source.info.to_core(),
+        leaving: source.leaving,
+        nodes: source.nodes,
+        http: source.http,
+        refused_scheduled_jobs: 0,
+        certificate_expiry: None,
+    });
+    // The released source has no figures for this family and those behind it.
+    text.truncate(text.rfind("# HELP disque_memory_part_bytes ").expect("the family exists"));
+    text
+}

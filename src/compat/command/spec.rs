@@ -1,0 +1,288 @@
+//! The released rows of the command table.
+
+use super::CommandError;
+use crate::command::{ArgDoc, Arity, Flags, Group, internal};
+use crate::compat::Convert;
+use crate::compat::engine::Request;
+use crate::types::Args;
+
+/// One command.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandSpec {
+    /// Its built-in name, lower case.
+    pub name: &'static str,
+    /// How many arguments it takes.
+    pub arity: Arity,
+    /// How many more it takes than the reference server's command, whose number COMMAND goes on showing.
+    pub beyond: u8,
+    /// What dispatch must know about it.
+    pub flags: Flags,
+    /// The chapter of the documentation in which it stands.
+    pub group: Group,
+    /// The first release that has it.
+    pub since: &'static str,
+    /// What it does, in one sentence.
+    pub summary: &'static str,
+    /// How its cost grows.
+    pub complexity: &'static str,
+    /// The arguments that have their place, before the options.
+    pub args: &'static [ArgDoc],
+    /// The options, as the parser knows them.
+    pub options: &'static [ArgDoc],
+    /// Where and how it runs.
+    pub runs: Runs,
+    /// The row that takes over as soon as there is any argument: HELLO is two commands with one name.
+    pub with_arguments: Option<&'static CommandSpec>,
+    /// Its place in [`COMMANDS`], for whoever keeps something per command.
+    pub index: u8,
+}
+
+/// Makes a request of the arguments, whose number has been checked.
+pub type Parser = for<'a> fn(Args<'a>) -> Result<Request<'a>, CommandError>;
+
+/// Where and how a command runs.
+#[derive(Clone, Copy, Debug)]
+pub enum Runs {
+    /// In the engine, with the request that the parser makes.
+    InEngine(Parser),
+    /// In the shell, which looks at the arguments itself.
+    InShell(ShellCommand),
+}
+
+/// Like `released_enum`, with conversions that the constant table can use.
+macro_rules! shell_commands {
+    ($($(#[$doc:meta])* $variant:ident,)+) => {
+        /// The commands of the shell.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum ShellCommand {
+            $($(#[$doc])* $variant,)+
+        }
+
+        impl ShellCommand {
+            pub(in crate::compat) const fn to_core(self) -> internal::ShellCommand {
+                match self { $(ShellCommand::$variant => internal::ShellCommand::$variant,)+ }
+            }
+
+            const fn of(command: internal::ShellCommand) -> ShellCommand {
+                $(if let internal::ShellCommand::$variant = command { return ShellCommand::$variant; })+
+                panic!("released rows run released commands")
+            }
+        }
+    };
+}
+
+shell_commands! {
+    /// AUTH.
+    Auth,
+    /// PING.
+    Ping,
+    /// ECHO.
+    Echo,
+    /// SELECT.
+    Select,
+    /// QUIT.
+    Quit,
+    /// RESET.
+    Reset,
+    /// HELLO with arguments; without them it runs in the engine.
+    HelloHandshake,
+    /// INFO.
+    Info,
+    /// CONFIG.
+    Config,
+    /// CLIENT.
+    Client,
+    /// ACL.
+    Acl,
+    /// SLOWLOG.
+    Slowlog,
+    /// LATENCY.
+    Latency,
+    /// MONITOR.
+    Monitor,
+    /// DEBUG; its FLUSHALL becomes `Request::FlushAll`.
+    Debug,
+    /// COMMAND; answered by [`command_reply`](crate::command::command_reply).
+    Command,
+    /// TIME.
+    Time,
+    /// SHUTDOWN.
+    Shutdown,
+    /// BGREWRITEAOF.
+    Bgrewriteaof,
+    /// MULTI.
+    Multi,
+    /// EXEC.
+    Exec,
+    /// DISCARD.
+    Discard,
+    /// WATCH.
+    Watch,
+    /// UNWATCH.
+    Unwatch,
+    /// READONLY.
+    Readonly,
+    /// READWRITE.
+    Readwrite,
+}
+
+macro_rules! rows {
+    ($($index:literal)+) => { [$(row::<$index>()),+] };
+}
+
+/// All commands. The first 32 are those of the reference server in its order, which INFO commandstats keeps.
+pub static COMMANDS: [CommandSpec; 56] = rows!(
+    0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27
+    28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55
+);
+
+const _: () = assert!(matches!(internal::COMMANDS[55].name.as_bytes(), b"acl"), "new commands go at the end");
+
+const HELLO: usize = 13;
+static HELLO_WITH_ARGUMENTS: CommandSpec =
+    CommandSpec::of(internal::COMMANDS[HELLO].with_arguments.expect("HELLO is two commands"), parse::<HELLO>);
+
+const fn row<const INDEX: usize>() -> CommandSpec {
+    let with_arguments = if INDEX == HELLO { Some(&HELLO_WITH_ARGUMENTS) } else { None };
+    CommandSpec { with_arguments, ..CommandSpec::of(&internal::COMMANDS[INDEX], parse::<INDEX>) }
+}
+
+/// A request that only the core has is a syntax error here.
+fn parse<const INDEX: usize>(args: Args<'_>) -> Result<Request<'_>, CommandError> {
+    let internal::Runs::InEngine(parse) = internal::COMMANDS[INDEX].runs else {
+        unreachable!("only such rows have a parser")
+    };
+    let request: Option<Request<'_>> = parse(args).map_err(Convert::<CommandError>::convert)?.convert();
+    request.ok_or(CommandError::Syntax)
+}
+
+impl CommandSpec {
+    const fn of(spec: &internal::CommandSpec, parser: Parser) -> CommandSpec {
+        let internal::CommandSpec {
+            name,
+            arity,
+            beyond,
+            flags,
+            group,
+            since,
+            summary,
+            complexity,
+            args,
+            options,
+            index,
+            ..
+        } = *spec;
+        let runs = match spec.runs {
+            internal::Runs::InEngine(_) => Runs::InEngine(parser),
+            internal::Runs::InShell(command) => Runs::InShell(ShellCommand::of(command)),
+        };
+        CommandSpec {
+            name,
+            arity,
+            beyond,
+            flags,
+            group,
+            since,
+            summary,
+            complexity,
+            args,
+            options,
+            index,
+            runs,
+            with_arguments: None,
+        }
+    }
+
+    /// The released row of a command, if it has one.
+    pub(in crate::compat) fn released(spec: &internal::CommandSpec) -> Option<&'static CommandSpec> {
+        COMMANDS.get(usize::from(spec.index))
+    }
+
+    /// A row of the core that describes the same command. It cannot parse.
+    pub(in crate::compat) const fn to_core(self) -> internal::CommandSpec {
+        let CommandSpec {
+            name,
+            arity,
+            beyond,
+            flags,
+            group,
+            since,
+            summary,
+            complexity,
+            args,
+            options,
+            index,
+            ..
+        } = self;
+        let runs = match self.runs {
+            Runs::InEngine(_) => internal::Runs::InEngine(|_| Err(internal::CommandError::Syntax)),
+            Runs::InShell(command) => internal::Runs::InShell(command.to_core()),
+        };
+        internal::CommandSpec {
+            name,
+            arity,
+            beyond,
+            flags,
+            group,
+            since,
+            summary,
+            complexity,
+            args,
+            options,
+            index,
+            runs,
+            with_arguments: None,
+        }
+    }
+
+    /// All arguments in the order in which they are documented.
+    pub fn arguments(&self) -> impl Iterator<Item = &'static ArgDoc> + use<> {
+        self.to_core().arguments()
+    }
+
+    /// Whether it takes so many arguments, its name included.
+    pub const fn takes(&self, len: usize) -> bool {
+        self.to_core().takes(len)
+    }
+
+    /// Whether it runs before the client has given the password.
+    pub const fn is_allowed_without_auth(&self) -> bool {
+        self.to_core().is_allowed_without_auth()
+    }
+
+    /// Whether it is ADDJOB, of which a client may have several under way.
+    pub fn adds_a_job(&self) -> bool {
+        self.to_core().adds_a_job()
+    }
+
+    /// Whether it is GETJOB, whose reply hands jobs over.
+    pub fn fetches_jobs(&self) -> bool {
+        self.to_core().fetches_jobs()
+    }
+
+    /// Whether it waits while clients are paused (CLIENT PAUSE): what is about jobs and queues does. What is about the
+    /// server and its connections goes on, so that an operator can look, and end the pause.
+    pub const fn waits_for_pause(&self) -> bool {
+        self.to_core().waits_for_pause()
+    }
+
+    /// Whether it runs while the data is being loaded.
+    pub const fn is_allowed_while_loading(&self) -> bool {
+        self.to_core().is_allowed_while_loading()
+    }
+
+    /// Whether it is refused after the append-only file could not be written.
+    pub const fn needs_working_aof(&self) -> bool {
+        self.to_core().needs_working_aof()
+    }
+
+    /// How the command is written: `QPEEK queue count`.
+    pub fn syntax(&self) -> String {
+        self.to_core().syntax()
+    }
+
+    /// What the table says about the command, in Markdown, for its section of the manual.
+    pub fn manual(&self) -> String {
+        self.to_core().manual()
+    }
+}
