@@ -11,9 +11,10 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use disque::bus::{
-    ClusterSecrets, Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, Notice, Session,
-    decode, holders_digest,
+    ClusterSecrets, Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Notice, Session,
+    holders_digest,
 };
+use disque::internals::{Message, decode};
 use disque::types::NodeId;
 
 #[path = "../examples/instructions/sample.rs"]
@@ -71,7 +72,7 @@ fn frame_nanos(header: &Header, messages: &[Message<'_>], peer: Features, secret
     let mut hearer = ClusterSecrets::new(secret).map(|secrets| {
         let mut opener = Session::opening(secrets.clone(), true, [1; 23], &mut there);
         let mut hearer = Session::accepting(secrets, true, [2; 23]);
-        there.push(header, &Message::Ping { gossip: Vec::new() }, NOW);
+        there.push_message(header, &Message::Ping { gossip: Vec::new() }, NOW);
         hearer.admit(take(&mut there, &mut frame), &mut back).expect("a greeting");
         opener.admit(take(&mut back, &mut frame), &mut there).expect("an answer");
         hearer.admit(take(&mut there, &mut frame), &mut back).expect("the greeting, sealed");
@@ -80,7 +81,7 @@ fn frame_nanos(header: &Header, messages: &[Message<'_>], peer: Features, secret
     there.set_features(Some(peer));
     let mut reader = FrameReader::new(MAX_FRAME_LEN);
     let mut turn = || {
-        messages.iter().for_each(|message| _ = there.push(header, black_box(message), NOW));
+        messages.iter().for_each(|message| _ = there.push_message(header, black_box(message), NOW));
         let frame = take(&mut there, &mut frame);
         if let Some(hearer) = &mut hearer {
             hearer.admit(frame, &mut back).expect("it opens");
@@ -146,7 +147,7 @@ impl<'a> Bench<'a> {
         writer.set_features(peer);
         let mut turn = |stream: &mut Vec<u8>| {
             for message in black_box(&messages) {
-                writer.push(&self.header, message, NOW);
+                writer.push_message(&self.header, message, NOW);
             }
             let len = writer.bytes().len();
             stream.clear();

@@ -3,12 +3,12 @@
 use std::hint::black_box;
 
 use disque::aof::{JobRecord, Journal, Record};
-use disque::bus::{
-    FrameReader, FrameWriter, MAX_FRAME_LEN, Message, NodesConf, Notice, decode, holders_digest,
+use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, NodesConf, Notice, holders_digest};
+use disque::command::reply::ReplyContext;
+use disque::engine::{ClientId, EngineSettings, Seed};
+use disque::internals::{
+    self, CommandTable, Effect, Effects, Engine, Input, Message, Runs, decode, encode_reply,
 };
-use disque::command::reply::{self, ReplyContext};
-use disque::command::{self, CommandTable, Runs};
-use disque::engine::{ClientId, Effect, Effects, Engine, EngineSettings, Input, Seed};
 use disque::resp::{Next, Output, Protocol, RequestReader, encode_request};
 use disque::types::{NodeId, UnixMillis};
 
@@ -55,7 +55,7 @@ fn parse(items: u64, words: &[&[u8]]) {
             matches!(reader.next(black_box(&bytes)), Ok(Next::Request { end }) if end == bytes.len());
         assert!(complete, "the request is whole");
         let args = reader.args(&bytes);
-        let spec = command::resolve(&commands, &args).expect("a command");
+        let spec = internals::resolve(&commands, &args).expect("a command");
         let Runs::InEngine(parse) = spec.runs else { panic!("{} runs in the engine", spec.name) };
         black_box(parse(args).expect("a good request"));
         reader.finish();
@@ -100,7 +100,7 @@ impl Node {
         let complete = matches!(self.reader.next(bytes), Ok(Next::Request { end }) if end == bytes.len());
         assert!(complete, "the request is whole");
         let args = self.reader.args(bytes);
-        let spec = command::resolve(&self.commands, &args).expect("a command");
+        let spec = internals::resolve(&self.commands, &args).expect("a command");
         let Runs::InEngine(parse) = spec.runs else { panic!("{} runs in the engine", spec.name) };
         let request = parse(args).expect("a good request");
         self.effects.clear();
@@ -111,7 +111,7 @@ impl Node {
         self.output.consume(answered);
         for effect in self.effects.iter() {
             if let Effect::Reply { reply, .. } = effect {
-                reply::encode(reply, &self.effects, &context, &mut self.output);
+                encode_reply(reply, &self.effects, &context, &mut self.output);
             }
         }
         self.output.bytes_mut()
@@ -190,7 +190,7 @@ fn write_bus(items: u64, item: BusItem) {
     writer.set_features(header.features);
     for _ in 0..items / BATCH {
         for message in black_box(&messages) {
-            writer.push(&header, message, NOW);
+            writer.push_message(&header, message, NOW);
         }
         let len = black_box(writer.bytes()).len();
         writer.consume(len);
@@ -202,7 +202,7 @@ fn read_bus(items: u64, item: BusItem) {
     let mut writer = FrameWriter::new();
     writer.set_features(header.features);
     for number in 0..BATCH {
-        writer.push(&header, &message(item, number, &nodes), NOW);
+        writer.push_message(&header, &message(item, number, &nodes), NOW);
     }
     let stream = writer.bytes().to_vec();
     let mut reader = FrameReader::new(MAX_FRAME_LEN);

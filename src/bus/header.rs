@@ -90,7 +90,7 @@ impl Features {
     pub const MATCHES: Features = Features(64);
     /// Knows which job has a key ([`Message::AskKey`](super::Message::AskKey)).
     pub const KEYS: Features = Features(128);
-    /// Understands the messages that travel inside KEPT: failures, long leases, end reasons, outcomes and forwarded commands.
+    /// Understands the messages about failures, long leases, end reasons, outcomes and forwarded commands.
     pub const EXTENSIONS: Features = Features(1024);
     /// Exchanges claims and keepalives, so that waiting jobs need no timers.
     pub(crate) const CLAIMS: Features = Features(2048);

@@ -62,5 +62,5 @@ pub use writer::FrameWriter;
 pub(crate) mod internal {
     pub use super::decode::{Messages, decode};
     pub use super::message::{Durability, Keepalive, Message};
-    pub use super::policy_changes::{CHANGES_FOLLOW, change_lines};
+    pub use super::policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
 }

@@ -36,7 +36,7 @@ pub(super) fn parse_change(line: &str) -> Option<PolicyRow> {
 }
 
 /// Applies changes to rows. A changed row moves to the end, because a replicated pause cancels an earlier local one.
-pub(super) fn apply_changes(rows: &mut Vec<PolicyRow>, changes: Vec<PolicyRow>) {
+pub fn apply_changes(rows: &mut Vec<PolicyRow>, changes: Vec<PolicyRow>) {
     if changes.is_empty() {
         return;
     }

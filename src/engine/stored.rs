@@ -12,7 +12,7 @@ pub struct Stored<'a>(pub(super) &'a Store);
 
 impl<'a> Stored<'a> {
     /// The node table without policies and users.
-    pub fn node_table(self) -> NodesConf {
+    pub(crate) fn node_table(self) -> NodesConf {
         self.0.node_table()
     }
 
@@ -22,7 +22,7 @@ impl<'a> Stored<'a> {
     }
 
     /// The same as lines of the file.
-    pub fn row_lines(self) -> String {
+    pub(crate) fn row_lines(self) -> String {
         let mut lines = String::new();
         self.rows().for_each(|row| NodesConf::write_row(&mut lines, &row));
         lines

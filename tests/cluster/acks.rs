@@ -1,6 +1,7 @@
 //! Forgetting everywhere (docs/internals/protocol/jobs.md).
 
-use disque::bus::{Message, Notice};
+use disque::bus::Notice;
+use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::net::Net;

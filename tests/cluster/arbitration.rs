@@ -1,6 +1,7 @@
 //! One delivery: WILLQUEUE, QUEUED, WORKING (docs/internals/protocol/jobs.md).
 
-use disque::bus::{Counts, Message, Notice};
+use disque::bus::{Counts, Notice};
+use disque::internals::Message;
 use disque::types::{JobId, Millis};
 
 use crate::net::Net;

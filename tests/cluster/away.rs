@@ -1,6 +1,7 @@
 //! Producers while a node is away: one that restarts is waited for, and jobs that name no number of copies do without it.
 
-use disque::engine::{Control, Persistence};
+use disque::engine::Persistence;
+use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::net::Net;

@@ -1,15 +1,13 @@
 //! Waiting jobs cost nothing, and fail over as promptly as by their own timers (docs/internals/protocol/jobs.md).
 
-use disque::bus::{Features, Message};
-use disque::engine::Request;
+use disque::bus::Features;
+use disque::internals::{Message, Request};
 use disque::types::Millis;
 
 use crate::net::{Net, Place, id};
 
 /// The features of the last release without claims.
 const WITHOUT_CLAIMS: Features = Features::from_bits(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024);
-/// The extension kind of UNCLAIM.
-const UNCLAIM: u8 = 12;
 
 /// Three nodes with append-only files.
 fn cluster() -> Net {
@@ -82,7 +80,7 @@ fn assert_failover(what: &str, fault: impl Fn(&mut Net, &[String])) {
 
 fn lose_releases(net: &mut Net) {
     net.lose = Some(Box::new(
-        |_, _, message| matches!(message, Message::Kept { question: 0, jobs, .. } if jobs.iter().any(|(_, row)| row[0] == UNCLAIM)),
+        |_, _, message| matches!(message, Message::Keepalive { releases, .. } if !releases.is_empty()),
     ));
 }
 
@@ -142,7 +140,11 @@ fn a_backlog_is_claimed_in_batches_before_any_replica_asks() {
     let mut net = cluster();
     add_jobs(&mut net, 0, 60, "RETRY 10");
     assert_eq!(cost(&mut net, Millis(15_000)).1, 0);
-    assert!(!net.delivered.contains_key("WILLQUEUE") && net.delivered["KEPT"] < 60, "{:?}", net.delivered);
+    assert!(
+        !net.delivered.contains_key("WILLQUEUE") && net.delivered["KEEPALIVE"] < 60,
+        "{:?}",
+        net.delivered
+    );
 }
 
 #[test]
@@ -157,7 +159,7 @@ fn jobs_that_end_early_cost_no_claims_and_keepalives_end_with_the_backlog() {
         net.say(0, &format!("ACKJOB {job}"));
     }
     net.run(Millis(20_000));
-    assert_eq!((net.jobs(), net.delivered.get("KEPT")), (0, None));
+    assert_eq!((net.jobs(), net.delivered.get("KEEPALIVE")), (0, None));
 }
 
 #[test]

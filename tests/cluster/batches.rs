@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use disque::bus::{Features, Message};
+use disque::bus::Features;
+use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::net::Net;

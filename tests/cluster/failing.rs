@@ -1,7 +1,8 @@
 //! Who is taken for failing, when, and until when.
 
-use disque::bus::{Header, Message, NodeFlags};
+use disque::bus::{Header, NodeFlags};
 use disque::engine::EngineSettings;
+use disque::internals::Message;
 use disque::types::{Millis, UnixMillis};
 
 use crate::net::{Net, Place, id, ip};

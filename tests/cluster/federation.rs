@@ -1,6 +1,7 @@
 //! Jobs flow to their consumers (docs/internals/protocol/jobs.md).
 
-use disque::bus::{Counts, Features, Header, Message, Notice};
+use disque::bus::{Counts, Features, Header, Notice};
+use disque::internals::Message;
 use disque::types::{JobId, Millis};
 
 use crate::net::{Net, ip};

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
-use disque::bus::{Message, NodeFlags, NodesConf};
-use disque::engine::{ClusterRequest, Control, EngineSettings, Refusal, Reply};
+use disque::bus::{NodeFlags, NodesConf};
+use disque::engine::{ClusterRequest, EngineSettings};
+use disque::internals::{Control, Message, Refusal, Reply};
 use disque::types::Millis;
 
 use crate::net::{Net, Place, id, ip};

@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use disque::aof::Record;
-use disque::bus::{Features, FrameWriter, Header, Message, NodeFlags, NodeLine, NodesConf, decode};
+use disque::bus::{Features, FrameWriter, Header, NodeFlags, NodeLine, NodesConf, Notice};
 use disque::engine::{
-    ClientId, ClusterInfo, ClusterRequest, Control, Effect, Effects, Engine, EngineSettings, HelloNode, Hold,
-    Input, LinkId, PeerLinkId, Persistence, Reply, Request, Requeueing, Seed, SendTo, Via,
+    ClientId, ClusterInfo, ClusterRequest, EngineSettings, HelloNode, Hold, LinkId, PeerLinkId, Persistence,
+    Requeueing, Seed, SendTo, Via,
 };
-use disque::types::{Millis, NodeId, UnixMillis};
+use disque::internals::{
+    Control, Effect, Effects, Engine, Input, Message, Reply, Request, apply_changes, decode,
+};
+use disque::types::{JobId, Millis, NodeId, UnixMillis};
 
 use crate::talk;
 
@@ -33,6 +36,8 @@ pub struct Node {
     pub up: bool,
     /// What it stored last.
     pub disk: NodesConf,
+    /// What `Stored::replacements` said when it was written.
+    replacements: u64,
     pub saves: usize,
     pub frames_sent: usize,
     pub bytes_sent: usize,
@@ -155,6 +160,7 @@ impl Net {
             hears_there: false,
             up: true,
             disk,
+            replacements: 0,
             saves: 0,
             frames_sent: 0,
             bytes_sent: 0,
@@ -321,10 +327,25 @@ impl Net {
         if self.nodes[to].rc1 {
             header.features = None;
         }
+        let mut notices = Vec::new();
         for message in messages {
             let message = message.expect("nodes send messages that can be read");
             *self.delivered.entry(message.name()).or_default() += 1;
-            self.step(to, Input::Message { via, header: &header, message });
+            if let Message::Notice { job, notice } = message {
+                notices.push((job, notice));
+            } else {
+                self.deliver_notices(to, &header, &mut notices);
+                self.step(to, Input::Message { via, header: &header, message });
+            }
+        }
+        self.deliver_notices(to, &header, &mut notices);
+    }
+
+    /// Consecutive notices take one step, as in the server.
+    fn deliver_notices(&mut self, to: Place, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
+        if !notices.is_empty() {
+            self.step(to, Input::Notices { sender: &header.sender, notices });
+            notices.clear();
         }
     }
 
@@ -367,9 +388,18 @@ impl Net {
                 }
                 Effect::SaveNodes(conf) => {
                     saves += 1;
-                    self.nodes[place].disk = (**conf).clone();
-                    self.nodes[place].saves += 1;
+                    let node = &mut self.nodes[place];
+                    let replacements = node.engine.stored().replacements();
+                    if std::mem::replace(&mut node.replacements, replacements) == replacements
+                        && conf.nodes.is_empty()
+                    {
+                        apply_changes(&mut node.disk.policies, conf.policies.clone());
+                    } else {
+                        node.disk = node.engine.nodes_conf();
+                    }
+                    node.saves += 1;
                 }
+                Effect::WriteSegment(_) | Effect::CorruptBodyDropped => panic!("no body spills"),
                 Effect::OpenLink { link, address } => self.open(place, *link, *address),
                 Effect::CloseLink { link } => {
                     self.wires.retain(|wire| wire.from != place || wire.link != *link);
@@ -447,7 +477,7 @@ impl Net {
             header.features = Some(features);
         }
         let now = self.now + self.nodes[sender].skew;
-        if !writer.push(&header, &message, now) {
+        if !writer.push_message(&header, &message, now) {
             return assert!(self.drops_unknown, "the peer knows {}", message.name());
         }
         self.nodes[sender].frames_sent += 1;
@@ -547,7 +577,7 @@ impl Net {
         self.perform(place, &effects);
         self.nodes[place].engine.audit().expect("nothing contradicts itself");
         let reply = effects.iter().find_map(|effect| match effect {
-            Effect::Reply { reply, .. } => Some(copy(reply)),
+            Effect::Reply { reply, .. } => Some(reply.clone()),
             _ => None,
         });
         reply.expect("an answer")
@@ -618,18 +648,5 @@ impl Net {
         self.nodes
             .iter()
             .fold((0, 0), |(frames, bytes), node| (frames + node.frames_sent, bytes + node.bytes_sent))
-    }
-}
-
-fn copy(reply: &Reply) -> Reply {
-    match reply {
-        Reply::Ok => Reply::Ok,
-        Reply::Leaving(leaving) => Reply::Leaving(*leaving),
-        Reply::Nodes(conf) => Reply::Nodes(conf.clone()),
-        Reply::ClusterInfo(info) => Reply::ClusterInfo(info.clone()),
-        Reply::Hello { me, nodes } => Reply::Hello { me: *me, nodes: nodes.clone() },
-        Reply::Piece { question, piece } => Reply::Piece { question: *question, piece: piece.clone() },
-        Reply::Refused(refusal) => Reply::Refused(*refusal),
-        reply => panic!("no answer to CLUSTER or HELLO: {reply:?}"),
     }
 }

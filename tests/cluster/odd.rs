@@ -1,7 +1,8 @@
 //! What nobody should send, and what comes of it.
 
-use disque::bus::{Features, Gossip, Header, Message, NodeFlags};
-use disque::engine::{ClusterRequest, EngineSettings, Input, LinkId, PeerLinkId, Refusal, Reply, Via};
+use disque::bus::{Features, Gossip, Header, NodeFlags};
+use disque::engine::{ClusterRequest, EngineSettings, LinkId, PeerLinkId, Via};
+use disque::internals::{Input, Message, Refusal, Reply};
 use disque::types::{Millis, NodeId, UnixMillis};
 use proptest::prelude::*;
 
@@ -110,7 +111,7 @@ fn events_of_links_that_nobody_has_are_ignored() {
     let mut net = Net::cluster(2);
     let before = net.lines(0);
     for link in [LinkId(0), LinkId(999), LinkId(u64::MAX)] {
-        let mut effects = disque::engine::Effects::new();
+        let mut effects = disque::internals::Effects::new();
         let header = header(id(2));
         let (now, engine) = (net.now, &mut net.nodes[0].engine);
         engine.step(now, Input::LinkUp { link }, &mut effects);
@@ -170,7 +171,7 @@ proptest! {
         net.add_node(1, EngineSettings { node_timeout: Millis(500), ..EngineSettings::default() });
         let engine = &mut net.nodes[0].engine;
         let mut now = START;
-        let mut effects = disque::engine::Effects::new();
+        let mut effects = disque::internals::Effects::new();
         for event in events {
             effects.clear();
             match event {
@@ -218,11 +219,15 @@ proptest! {
 }
 
 fn ask(
-    engine: &mut disque::engine::Engine,
+    engine: &mut disque::internals::Engine,
     now: UnixMillis,
     request: ClusterRequest,
-    effects: &mut disque::engine::Effects,
+    effects: &mut disque::internals::Effects,
 ) {
     let client = disque::engine::ClientId(1);
-    engine.step(now, Input::Request { client, request: disque::engine::Request::Cluster(request) }, effects);
+    engine.step(
+        now,
+        Input::Request { client, request: disque::internals::Request::Cluster(request) },
+        effects,
+    );
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use disque::engine::{AskPiece, JobStates, Reply, Request};
+use disque::engine::{AskPiece, JobStates};
+use disque::internals::{Reply, Request};
 use disque::types::{FoundJob, JobSearch, Millis, Piece, QueueFigures};
 
 use crate::net::{Net, id};

@@ -8,7 +8,8 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use disque::bus::{Message, Notice};
+use disque::bus::Notice;
+use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::net::{Net, Place};

@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use disque::engine::{Control, Persistence};
+use disque::engine::Persistence;
+use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, Place};

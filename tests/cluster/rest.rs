@@ -1,6 +1,6 @@
 //! What a cluster at rest costs.
 
-use disque::engine::Control;
+use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, ip};

@@ -22,7 +22,7 @@ fn dates(net: &mut Net, place: Place) -> Vec<String> {
 
 /// The node that adds the jobs: it has the first of them first.
 fn home(net: &mut Net) -> Place {
-    (0..net.nodes.len()).max_by_key(|place| net.nodes[*place].engine.scheduled_jobs()).expect("nodes")
+    (0..net.nodes.len()).max_by_key(|place| net.nodes[*place].engine.schedule_totals().added).expect("nodes")
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn each_time_has_one_job_in_the_cluster() {
     for place in 0..5 {
         assert!(net.say(place, "CRON GET beat").contains("last-run $25 2027-01-15T08:05:00+00:00"));
     }
-    let added: Vec<u64> = net.nodes.iter().map(|node| node.engine.scheduled_jobs()).collect();
+    let added: Vec<u64> = net.nodes.iter().map(|node| node.engine.schedule_totals().added).collect();
     assert_eq!(added.iter().filter(|jobs| **jobs > 0).count(), 1, "one node adds them: {added:?}");
 }
 
@@ -124,6 +124,6 @@ fn cron_run_adds_no_job_while_the_memory_is_full() {
     let mut net = Net::cluster(1);
     net.say(0, "CRON SET report EVERY 1h QUEUE q BODY x");
     net.set_short_of_memory(0, true);
-    net.control(0, disque::engine::Control::ShellMemory(net.nodes[0].settings.maxmemory));
+    net.control(0, disque::internals::Control::ShellMemory(net.nodes[0].settings.maxmemory));
     assert!(net.say(0, "CRON RUN report").starts_with("-OOM"));
 }

@@ -1,8 +1,8 @@
 //! Clients of the nodes: commands as people type them, replies as text.
 
-use disque::command::reply::{self, ReplyContext};
-use disque::command::{self, CommandTable, Runs};
-use disque::engine::{ClientId, Control, Effects, Input, Reply};
+use disque::command::reply::ReplyContext;
+use disque::engine::ClientId;
+use disque::internals::{self, CommandTable, Control, Effects, Input, Reply, Runs, encode_reply};
 use disque::resp::{Next, Output, Protocol, RequestReader};
 use disque::types::Millis;
 
@@ -12,7 +12,7 @@ use crate::net::{Net, Place};
 pub fn text_of(reply: &Reply, effects: &Effects) -> String {
     let context = ReplyContext { protocol: Protocol::Resp2, local_ip: None, port: 7711 };
     let mut output = Output::new();
-    reply::encode(reply, effects, &context, &mut output);
+    encode_reply(reply, effects, &context, &mut output);
     let mut bytes = Vec::new();
     while !output.is_empty() {
         let mut slices = [std::io::IoSlice::new(&[]); 16];
@@ -44,7 +44,7 @@ impl Net {
         let mut reader = RequestReader::new();
         assert!(matches!(reader.next(&bytes), Ok(Next::Request { .. })));
         let args = reader.args(&bytes);
-        let spec = command::resolve(&CommandTable::new(), &args).expect("the command exists");
+        let spec = internals::resolve(&CommandTable::new(), &args).expect("the command exists");
         let Runs::InEngine(parse) = spec.runs else { panic!("{line} runs in the shell") };
         let request =
             parse(args).map_err(|error| String::from_utf8_lossy(error.text().as_ref()).into_owned())?;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use disque::bus::{Message, Notice};
+use disque::bus::Notice;
+use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::net::{Net, Place};

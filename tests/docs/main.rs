@@ -11,6 +11,7 @@ mod support;
 mod console;
 mod directives;
 mod examples;
+mod facade;
 mod failures;
 mod layers;
 mod length;

@@ -116,7 +116,7 @@ impl EngineDriver {
     }
 }
 
-fn bytes_of(output: &mut Output) -> Vec<u8> {
+pub fn bytes_of(output: &mut Output) -> Vec<u8> {
     let mut bytes = Vec::new();
     while !output.is_empty() {
         let mut slices = [std::io::IoSlice::new(&[]); 16];

@@ -14,6 +14,7 @@ mod sim_disk;
 mod spilling;
 
 mod engine_driver;
+mod facade;
 mod pattern;
 mod released;
 mod server_driver;

@@ -1,6 +1,7 @@
 //! Users and their rights, tried at a real server by every way there is.
 
-use disque::command::{COMMANDS, Group};
+use disque::command::Group;
+use disque::internals::COMMANDS;
 use disque::resp::Value;
 
 use crate::hardened::Hardened;

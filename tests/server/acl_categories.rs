@@ -1,6 +1,6 @@
 //! What each ACL category allows, tried with every command of the table.
 
-use disque::command::COMMANDS;
+use disque::internals::COMMANDS;
 use disque::resp::Value;
 
 use crate::acl::{WAYS, all_text, is_denied, log_in};

@@ -126,7 +126,8 @@ fn a_command_that_would_log_more_than_maxmemory_at_once_is_refused() {
         panic!()
     };
     let jobs: Vec<String> = jobs.iter().map(text).collect();
-    assert!(text(&client.run(&format!("ADDJOB topic {} 0", "x".repeat(1 << 20)))).starts_with("OOM "));
+    let fan_out = text(&client.run(&format!("ADDJOB topic {} 0", "x".repeat(1 << 20))));
+    assert!(fan_out.starts_with("OOM The AOF records for the queues bound to this topic"), "{fan_out}");
     for line in [
         format!("ADDJOBS {} 0 BODIES{}", "n".repeat(100_000), " x".repeat(3000)),
         format!("ACKJOB {} RESULT {}", jobs.join(" "), "r".repeat(65_000)),

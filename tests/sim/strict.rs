@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use disque::command::{COMMANDS, Group};
+use disque::command::Group;
 use disque::engine::PolicyField;
+use disque::internals::COMMANDS;
 
 use crate::budget::tries;
 use crate::simulator::strict::history::{History, Reply, Sample};

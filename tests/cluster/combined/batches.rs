@@ -1,6 +1,6 @@
 //! A batch is delivered whole or not at all, also after NOREPL.
 
-use disque::engine::Control;
+use disque::internals::Control;
 use disque::types::Millis;
 
 use super::support::{assert_error, cluster, each, pairs, values};

@@ -2,8 +2,7 @@
 
 use std::net::SocketAddr;
 
-use disque::bus::Message;
-use disque::engine::Control;
+use disque::internals::{Control, Message};
 use disque::types::Millis;
 
 use super::support::{assert_error, cluster, each, pairs};
@@ -74,7 +73,8 @@ fn the_first_job_of_a_new_member_gets_three_replicas_and_its_key_is_looked_for_e
 fn held_jobs_keep_their_order_and_their_timeouts_while_the_peers_are_silent() {
     let mut net = cluster(3);
     net.kill(0);
-    net.lose = Some(Box::new(|_, _, message| matches!(message, Message::Kept { .. })));
+    net.lose =
+        Some(Box::new(|_, _, message| matches!(message, Message::Probe { .. } | Message::ProbeReply { .. })));
     let place = net.restart_from_file(0);
     let clients =
         ["1 0", "2 0", "3 200", "4 5000"].map(|job| net.tell(place, &format!("ADDJOB q {job} REPLICATE 1")));
@@ -145,7 +145,7 @@ fn a_restarted_node_gives_out_no_job_that_was_ended_or_paused_meanwhile() {
         let (mut net, place) = restart_after(add, missed);
         let worker = net.tell(1, "GETJOB FROM q");
         // The server holds its clients back for as long.
-        let is_served = |net: &mut Net| !disque::engine::is_starting(&net.nodes[place].engine);
+        let is_served = |net: &mut Net| !net.nodes[place].engine.is_starting();
         assert!(net.run_until(Millis(300), is_served).is_some(), "the node does not start");
         assert_eq!(net.try_fetch(place, "FROM q"), None);
         assert_eq!(net.await_answer(1, worker, Millis(5000)), None);

@@ -5,8 +5,9 @@
 
 use std::ops::RangeInclusive;
 
-use disque::bus::{Message, Notice};
+use disque::bus::Notice;
 use disque::engine::ClientId;
+use disque::internals::Message;
 use disque::types::{Millis, UnixMillis};
 
 use self::Phase::{

@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use disque::engine::{Control, EngineSettings, Persistence};
+use disque::engine::{EngineSettings, Persistence};
+use disque::internals::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, Place};

@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use disque::engine::{ClientId, Control, Engine, Input, Persistence, Request, Walk};
+use disque::engine::{ClientId, Persistence, Walk};
+use disque::internals::{Control, Engine, Input, Request};
 use disque::types::{JobId, Millis, UnixMillis};
 
 use super::phrases::{QUEUES, is_fault, may_destroy};

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use disque::engine::{Engine, JobState};
+use disque::engine::JobState;
+use disque::internals::Engine;
 use disque::types::NodeId;
 
 use super::client::Role;
@@ -86,7 +87,10 @@ impl World {
             // A CRON SET that a cut has held up may come long after the clients' CRON DEL.
             for node in 0..self.nodes.len() {
                 if self.counted
-                    && self.nodes[node].engine.as_ref().is_some_and(|engine| engine.active_schedules() > 0)
+                    && self.nodes[node]
+                        .engine
+                        .as_ref()
+                        .is_some_and(|engine| engine.schedule_totals().active > 0)
                 {
                     self.say(node, "CRON DEL beat");
                 }

@@ -4,10 +4,8 @@ use std::net::SocketAddr;
 
 use disque::aof::SyncPolicy;
 use disque::bus::NodeFlags;
-use disque::engine::{
-    Control, Effect, Effects, Input, JScan, JScanReply, JobDetails, JobState, JobStates, Persistence, Reply,
-    Request, ScanBudget,
-};
+use disque::engine::{JScan, JScanReply, JobDetails, JobState, JobStates, Persistence, ScanBudget};
+use disque::internals::{Control, Effect, Effects, Input, Reply, Request};
 use disque::types::NodeId;
 
 use super::addresses::Addresses;
@@ -57,7 +55,7 @@ impl World {
     }
 
     fn cover(&mut self, fault: &Fault) {
-        let jobs = self.nodes[fault.a].engine.as_ref().map_or([0; 4], disque::engine::Engine::job_counts);
+        let jobs = self.nodes[fault.a].engine.as_ref().map_or([0; 4], disque::internals::Engine::job_counts);
         let mut messages = 0;
         for conn in &self.nodes[fault.a].conns {
             if let Some(conn) = self.conns.get(conn) {
@@ -339,12 +337,8 @@ impl World {
         *count = if on { *count + 1 } else { count.saturating_sub(1) };
         disk.set_faults();
         // The server tries it again until it can.
-        if disk.unsaved
-            && disk.full == 0
-            && let Some(engine) = &self.nodes[fault.a].engine
-        {
-            let conf = engine.nodes_conf().to_string().into_bytes();
-            self.nodes[fault.a].disk.save_conf(conf);
+        if disk.unsaved && disk.full == 0 && self.nodes[fault.a].engine.is_some() {
+            self.nodes[fault.a].save_nodes(&disque::bus::NodesConf::default());
         }
         let disk = &mut self.nodes[fault.a].disk;
         let healthy = disk.full + disk.sync_fails + disk.broken == 0;
@@ -494,6 +488,11 @@ impl World {
             filter: None,
         };
         engine.step(axis, Input::Request { client: OPERATOR, request: Request::JScan(scan) }, &mut effects);
+        for effect in effects.iter() {
+            if let Effect::SaveNodes(changes) = effect {
+                state.save_nodes(changes);
+            }
+        }
         let jobs = effects.iter().find_map(|effect| match effect {
             Effect::Reply { reply: Reply::JobScanAll { jobs, .. }, .. } => Some(jobs.clone()),
             _ => None,
@@ -576,7 +575,7 @@ impl World {
     }
 
     pub fn id_of(&self, node: usize) -> Option<NodeId> {
-        self.nodes[node].engine.as_ref().map(disque::engine::Engine::me)
+        self.nodes[node].engine.as_ref().map(disque::internals::Engine::me)
     }
 
     fn return_with_new_id(&mut self, node: usize, introducer: usize, amount: u64) {
@@ -651,7 +650,7 @@ impl World {
 
     /// Whether a node says that it is leaving.
     pub fn is_leaving(&self, node: usize) -> bool {
-        let conf = self.nodes[node].engine.as_ref().map(disque::engine::Engine::nodes_conf);
+        let conf = self.nodes[node].engine.as_ref().map(disque::internals::Engine::nodes_conf);
         conf.and_then(|conf| conf.myself().map(|me| me.flags.has(NodeFlags::LEAVING))).unwrap_or(false)
     }
 }

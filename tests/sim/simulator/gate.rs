@@ -2,7 +2,7 @@
 //! leaves behind.
 
 use disque::aof::SyncPolicy;
-use disque::engine::{Control, Input};
+use disque::internals::{Control, Input};
 use disque::types::Millis;
 
 use super::ledger::Id;

@@ -8,8 +8,8 @@ use disque::aof::{
     BaseFrames, Failure, Finished, HEADER_LEN, Health, Journal, LoadError, Loader, LogFile, Names, Origin,
     Progress, Ready, Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
 };
-use disque::bus::Message;
-use disque::engine::{Effects, Engine, Hold, SendTo, Walk};
+use disque::engine::{Hold, SendTo, Walk};
+use disque::internals::{Effects, Engine, Message};
 use disque::types::{Millis, NodeId, UnixMillis};
 
 use super::chance::Chance;

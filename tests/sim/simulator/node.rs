@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use disque::aof::SyncPolicy;
 use disque::bus::NodesConf;
-use disque::engine::{ClientId, Effects, Engine, EngineSettings, LinkId, PeerLinkId, Seed};
+use disque::engine::{ClientId, EngineSettings, LinkId, PeerLinkId, Seed};
+use disque::internals::{CHANGES_FOLLOW, Effects, Engine, change_lines};
 use disque::types::{Millis, NodeId};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -18,13 +19,15 @@ use super::views::{Known, Seen};
 use super::world::Event;
 
 /// What is on the disk. `nodes.conf` is replaced by write, sync, rename, sync of the directory, so that after any
-/// crash one of the two versions is there whole; a full disk keeps the old one. The append-only file is written call
-/// by call.
+/// crash one of the two versions is there whole; a full disk keeps the old one. Changed policies are appended to it.
+/// The append-only file is written call by call.
 #[derive(Debug, Default)]
 pub struct Disk {
     pub nodes_conf: Option<Vec<u8>>,
     /// The node table has changed since, while there was no room for it.
     pub unsaved: bool,
+    /// What `Stored::replacements` said when the table was written.
+    replacements: u64,
     /// How many faults fill it, and let syncs and everything else fail.
     pub full: u32,
     pub sync_fails: u32,
@@ -47,15 +50,6 @@ impl Disk {
         self.files.set_sync_error((self.sync_fails > 0).then_some(EIO));
         self.files.set_broken((self.broken > 0).then_some(EIO));
         self.suspect |= self.sync_fails > 0 || self.broken > 0;
-    }
-
-    /// Replaces the node table; false if there is no room.
-    pub fn save_conf(&mut self, text: Vec<u8>) -> bool {
-        self.unsaved = self.full > 0;
-        if !self.unsaved {
-            self.nodes_conf = Some(text);
-        }
-        !self.unsaved
     }
 
     pub fn mend(&mut self) {
@@ -164,8 +158,8 @@ impl Node {
                 .map_err(|why| NoStart::Conf(format!("nodes.conf of node {}: {why}", self.index)))?,
             None => NodesConf::alone(me, self.settings.port),
         };
-        self.disk.nodes_conf = Some(conf.to_string().into_bytes());
-        self.disk.unsaved = false;
+        self.disk.nodes_conf = Some(format!("{conf}{CHANGES_FOLLOW}\n").into_bytes());
+        (self.disk.unsaved, self.disk.replacements) = (false, 0);
         self.clock.start_process(now);
         let axis = self.clock.tick(now);
         let seed = Seed(self.chance.bytes32());
@@ -182,6 +176,21 @@ impl Node {
         Ok(())
     }
 
+    /// Appends changed policies to the node table, or replaces it, as the server does with a small one. False if there is no room.
+    pub fn save_nodes(&mut self, changes: &NodesConf) -> bool {
+        let (engine, disk) = (self.engine.as_ref().expect("a node that saves runs"), &mut self.disk);
+        let replacements = engine.stored().replacements();
+        let may_append = !disk.unsaved && disk.replacements == replacements && changes.nodes.is_empty();
+        disk.unsaved = disk.full > 0;
+        match &mut disk.nodes_conf {
+            _ if disk.unsaved => return false,
+            Some(text) if may_append => text.extend(change_lines(&changes.policies).bytes()),
+            text => *text = Some(format!("{}{CHANGES_FOLLOW}\n", engine.nodes_conf()).into_bytes()),
+        }
+        disk.replacements = replacements;
+        true
+    }
+
     /// Gives the engine what the file has.
     fn open_log(&mut self, engine: &mut Engine, policy: SyncPolicy, now: u64) -> Result<(), NoStart> {
         let axis = self.clock.tick(now);
@@ -196,11 +205,11 @@ impl Node {
         let mono = Millis(self.clock.mono(now) / 1000);
         self.log = Some(Log::start(&self.disk.files, ready, policy, mono, self.chance.split(1)));
         self.disk_timers = [0; 2];
-        if let Some(number) = disque::engine::spill::missing(engine).next() {
+        if let Some(number) = engine.segments().missing().next() {
             return Err(NoStart::Conf(format!("node {} lacks the segment {number}", self.index)));
         }
         self.segments = Segments::default();
-        self.segments.are_kept = disque::engine::spill::take_skipped_references(engine);
+        self.segments.are_kept = engine.segments_mut().take_skipped_references();
         self.log.iter_mut().filter(|_| self.segments.are_kept).for_each(Log::ask_rewrite);
         Ok(())
     }

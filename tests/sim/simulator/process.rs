@@ -3,14 +3,16 @@
 
 use std::net::SocketAddr;
 
-use disque::bus::{self, Features, FrameReader, Header, Message, Notice};
+use disque::bus::{self, Features, FrameReader, Header, Notice};
+use disque::command;
 use disque::command::reply::{self, ReplyContext};
-use disque::command::{self, CommandError, CommandTable, Runs};
-use disque::engine::{
-    ClientId, Effect, Effects, Engine, HandedJob, Input, LinkId, Outgoing, Reply, SendTo, Via,
+use disque::engine::{ClientId, HandedJob, LinkId, SendTo, Via};
+use disque::internals::{
+    self, CommandError, CommandTable, Control, Effect, Effects, Engine, Input, Message, Outgoing, Reply,
+    Runs, encode_reply,
 };
 use disque::resp::{Next, Output, Protocol, RequestReader, write};
-use disque::types::Args;
+use disque::types::{Args, JobId};
 
 use super::coverage::message_bit;
 use super::ledger::Id;
@@ -60,12 +62,7 @@ impl World {
 
     /// What the server does last at SHUTDOWN.
     pub fn prepare_to_stop(&mut self, node: usize) {
-        let state = &mut self.nodes[node];
-        let Some(engine) = &mut state.engine else { return };
-        let axis = state.clock.tick(self.now);
-        state.effects.clear();
-        disque::engine::prepare_to_stop(engine, axis, &mut state.effects);
-        self.after_step(node);
+        self.step(node, Input::Control(Control::Shutdown));
     }
 
     pub fn after_step(&mut self, node: usize) {
@@ -101,7 +98,7 @@ impl World {
                     self.write_reply(node, *client, reply, (unsaved, hold), effects)
                 }
                 Effect::SaveNodes(conf) => {
-                    unsaved = !self.nodes[node].disk.save_conf(conf.to_string().into_bytes());
+                    unsaved = !self.nodes[node].save_nodes(conf);
                     if unsaved {
                         self.coverage.mark("identity could not be saved");
                     }
@@ -117,6 +114,10 @@ impl World {
                     self.set_features(conn, 0, *features);
                 }
                 Effect::Send { to, message } => self.write_message(node, *to, message, (hold, effects)),
+                Effect::WriteSegment(segment) => {
+                    self.nodes[node].segments.to_write.push_back(segment.clone())
+                }
+                Effect::CorruptBodyDropped => {}
             }
         }
     }
@@ -195,7 +196,7 @@ impl World {
         else {
             unreachable!("links are between nodes")
         };
-        if !writers[way].push(&header, message, now) {
+        if !writers[way].push_message(&header, message, now) {
             // The peer's dialect has no such message.
             return;
         }
@@ -265,7 +266,7 @@ impl World {
         if unsaved && matches!(reply, Reply::Ok) {
             write::error(output.bytes_mut(), b"ERR error saving the cluster node config");
         } else {
-            reply::encode(reply, effects, &context, &mut output);
+            encode_reply(reply, effects, &context, &mut output);
         }
         let is_unread = |id: &_| self.nodes[node].segments.failed.iter().any(|body| body.job() == *id);
         let rows = if let Reply::Jobs { rows, .. } = reply { effects.rows(*rows) } else { &[] };
@@ -364,7 +365,7 @@ impl World {
         for id in args.iter().filter(|arg| arg.starts_with(b"D-")).filter_map(|arg| arg.try_into().ok()) {
             self.ledger.history.add_holders(id, 1 << node);
         }
-        let spec = command::resolve(&COMMANDS, &args).expect("clients know the commands");
+        let spec = internals::resolve(&COMMANDS, &args).expect("clients know the commands");
         if spec.needs_working_aof()
             && let Some(failure) = self.nodes[node].log.as_ref().and_then(|log| log.failure.as_ref())
         {
@@ -455,7 +456,7 @@ impl World {
 
     fn frame(&mut self, node: usize, sender: usize, via: Via, frame: &[u8]) {
         let now = self.nodes[node].clock.tick(self.now);
-        let (mut header, messages) = match bus::decode(frame, now) {
+        let (mut header, messages) = match internals::decode(frame, now) {
             Ok(decoded) => decoded,
             Err(error) => {
                 return self.violate("garbled", format!("node {node} got from node {sender}: {error}"));
@@ -469,37 +470,62 @@ impl World {
             let conn = self.nodes[node].peers.get(&link).copied();
             self.set_features(conn, 1, header.features);
         }
+        let mut notices = Vec::new();
         for message in messages {
-            match message {
-                Ok(message) => {
-                    self.coverage.received(message.name());
-                    let time = self.now;
-                    self.trace.note(time, || format!("n{node} < n{sender} {}", describe(&message)));
-                    if let Some(log) = &mut self.nodes[node].log {
-                        handed_over(&message).into_iter().for_each(|job| log.arrives(job));
-                    }
-                    let confirmed = match &message {
-                        Message::Notice { job, notice: Notice::GotJob } => Some(*job),
-                        _ => None,
-                    };
-                    let before = self.unfinished_jobs(node);
-                    let at_stake = only_in(&message);
-                    self.step(node, Input::Message { via, header: &header, message });
-                    // A node that has forgotten the sender does not read its messages.
-                    let knows_sender = |engine: &Engine| {
-                        engine.known_nodes().nodes.iter().any(|line| line.id == header.sender)
-                    };
-                    if !at_stake.is_empty() && !self.nodes[node].engine.as_ref().is_some_and(knows_sender) {
-                        at_stake.iter().for_each(|job| self.ledger.excuse(job));
-                    }
-                    if let Some(job) = confirmed.filter(|_| self.unfinished_jobs(node) < before) {
-                        self.copy_was_removed(node, &job.text());
-                    }
-                }
+            let message = match message {
+                Ok(message) => message,
                 Err(error) => {
                     return self.violate("garbled", format!("node {node} got from node {sender}: {error}"));
                 }
+            };
+            // The ledger must see what each GOTJOB does, so it is a batch of its own.
+            let confirmed = match &message {
+                Message::Notice { job, notice: Notice::GotJob } => Some(*job),
+                _ => None,
+            };
+            if confirmed.is_some() || !matches!(message, Message::Notice { .. }) {
+                self.deliver_notices(node, &header, &mut notices);
             }
+            self.coverage.received(message.name());
+            let time = self.now;
+            self.trace.note(time, || format!("n{node} < n{sender} {}", describe(&message)));
+            if let Some(log) = &mut self.nodes[node].log {
+                handed_over(&message).into_iter().for_each(|job| log.arrives(job));
+            }
+            if let Message::Notice { job, notice } = message {
+                notices.push((job, notice));
+            } else {
+                let at_stake = only_in(&message);
+                self.step(node, Input::Message { via, header: &header, message });
+                self.excuse_if_unread(node, &header, &at_stake);
+            }
+            if let Some(job) = confirmed {
+                let before = self.unfinished_jobs(node);
+                self.deliver_notices(node, &header, &mut notices);
+                if self.unfinished_jobs(node) < before {
+                    self.copy_was_removed(node, &job.text());
+                }
+            }
+        }
+        self.deliver_notices(node, &header, &mut notices);
+    }
+
+    /// Hands consecutive notices to the engine in one step, as the server does.
+    fn deliver_notices(&mut self, node: usize, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
+        if !notices.is_empty() {
+            self.step(node, Input::Notices { sender: &header.sender, notices });
+            let at_stake =
+                notices.drain(..).flat_map(|(job, notice)| only_in(&Message::Notice { job, notice }));
+            self.excuse_if_unread(node, header, &at_stake.collect::<Vec<_>>());
+        }
+    }
+
+    /// A node that has forgotten the sender does not read its messages.
+    fn excuse_if_unread(&mut self, node: usize, header: &Header, at_stake: &[Id]) {
+        let knows_sender =
+            |engine: &Engine| engine.known_nodes().nodes.iter().any(|line| line.id == header.sender);
+        if !at_stake.is_empty() && !self.nodes[node].engine.as_ref().is_some_and(knows_sender) {
+            at_stake.iter().for_each(|job| self.ledger.excuse(job));
         }
     }
 

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use disque::aof::{FileLayer as _, Names, NewSegment, SegmentReader, Seq, list_segments};
-use disque::engine::spill::{self, Fetch, SpillLimits};
-use disque::engine::{Effects, Engine, HandedJob, Input, LinkId};
+use disque::engine::{HandedJob, LinkId};
+use disque::internals::{Effects, Engine, Fetch, Input, SpillInput, SpillLimits};
 use disque::types::{PendingBody, ReadFailure, SpilledBody, UnixMillis};
 
 use super::log::NAME;
@@ -19,7 +19,7 @@ use super::world::{Event, Part, World};
 /// What a process has to do with its segments.
 #[derive(Debug, Default)]
 pub struct Segments {
-    to_write: VecDeque<Arc<NewSegment>>,
+    pub to_write: VecDeque<Arc<NewSegment>>,
     fetches: Vec<Fetch>,
     /// Segments that were unused when the log had this length.
     unused: Option<(Vec<u32>, Seq)>,
@@ -37,7 +37,7 @@ pub struct Segments {
 /// Tells an engine that is about to load of the segments on its disk.
 pub fn register(disk: &SimDisk, engine: &mut Engine) -> Result<(), String> {
     let listed = list_segments(&mut disk.clone(), &Names::new(NAME)).map_err(|error| error.to_string())?;
-    listed.into_iter().for_each(|(number, size)| spill::set_segment_size(engine, number, Some(size)));
+    listed.into_iter().for_each(|(number, size)| engine.segments_mut().set_size(number, Some(size)));
     Ok(())
 }
 
@@ -91,10 +91,10 @@ impl World {
             if body.failure() == Some(ReadFailure::Corrupt) {
                 self.violate("corrupt body", format!("node {node} has lost the body of {}", body.job()));
             }
-            self.spill_step(node, |engine, now, out| _ = spill::read_failed(engine, now, &body, out));
+            self.step(node, Input::Spill(SpillInput::ReadFailed(&body)));
             if let Some(at) = unsent.iter().position(|job| job.id == body.job()) {
                 let job = unsent.remove(at);
-                self.spill_step(node, |engine, now, out| spill::postpone(engine, now, &job, out));
+                self.step(node, Input::Spill(SpillInput::Postpone(&job)));
             }
         }
         if !unsent.is_empty() {
@@ -112,12 +112,15 @@ impl World {
         if !self.plan.spills {
             return;
         }
-        spill::set_limits(engine, log.failure.is_none().then(SpillLimits::everything));
+        engine.segments_mut().set_limits(log.failure.is_none().then(SpillLimits::everything));
         let has_work = !segments.to_write.is_empty() || !segments.fetches.is_empty();
-        let may_delete = !segments.are_kept && spill::unused(engine).next().is_some();
+        let may_delete = !segments.are_kept && engine.segments().unused().next().is_some();
         let times = [
             has_work.then_some(now),
-            spill::next_work(engine).map(|at| if at <= clock.tick(now) { now } else { clock.when(now, at) }),
+            engine
+                .segments()
+                .next_work()
+                .map(|at| if at <= clock.tick(now) { now } else { clock.when(now, at) }),
             may_delete.then_some(now + 200 * MS),
         ];
         let Some(at) = times.into_iter().flatten().min() else { return };
@@ -130,41 +133,30 @@ impl World {
 
     pub fn work_on_segments(&mut self, node: usize) {
         for fetch in std::mem::take(&mut self.nodes[node].segments.fetches) {
-            self.spill_step(node, |engine, now, out| spill::resume(engine, now, fetch, out));
+            self.step(node, Input::Spill(SpillInput::Resume(Box::new(fetch))));
         }
-        let Node { engine: Some(engine), log: Some(log), segments, clock, disk, .. } = &mut self.nodes[node]
-        else {
+        let (names, state) = (Names::new(NAME), &mut self.nodes[node]);
+        if state.engine.is_some()
+            && let Some(segment) = state.segments.to_write.pop_front()
+        {
+            let result = segment.write(&mut state.disk.files, &names).ok();
+            self.step(node, Input::Spill(SpillInput::Written { number: segment.number(), result }));
+        }
+        let Node { engine: Some(engine), log: Some(log), segments, disk, .. } = &mut self.nodes[node] else {
             return;
         };
-        let (names, now) = (Names::new(NAME), clock.tick(self.now));
-        if let Some(segment) = segments.to_write.pop_front() {
-            spill::written(engine, now, segment.number(), segment.write(&mut disk.files, &names).ok());
-        }
-        if !segments.are_kept && spill::unused(engine).next().is_some() {
+        if !segments.are_kept && engine.segments().unused().next().is_some() {
             let (numbers, position) =
-                segments.unused.get_or_insert_with(|| (spill::unused(engine).collect(), log.position()));
+                segments.unused.get_or_insert_with(|| (engine.segments().unused().collect(), log.position()));
             if log.await_durable(*position) {
                 for number in
                     numbers.drain(..).filter(|number| disk.files.remove(&names.segment(*number)).is_ok())
                 {
-                    spill::set_segment_size(engine, number, None);
+                    engine.segments_mut().set_size(number, None);
                 }
                 segments.unused = None;
             }
         }
-        let mut built = None;
-        self.spill_step(node, |engine, now, out| built = spill::work(engine, now, out).to_write);
-        if self.nodes[node].runs() {
-            self.nodes[node].segments.to_write.extend(built);
-            self.plan_segment_work(node);
-        }
-    }
-
-    fn spill_step(&mut self, node: usize, run: impl FnOnce(&mut Engine, UnixMillis, &mut Effects)) {
-        let state = &mut self.nodes[node];
-        let Some(engine) = &mut state.engine else { return };
-        state.effects.clear();
-        run(engine, state.clock.tick(self.now), &mut state.effects);
-        self.after_step(node);
+        self.step(node, Input::Spill(SpillInput::Work));
     }
 }

@@ -1,7 +1,8 @@
 //! How pieces travel, connections open and end.
 
 use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN};
-use disque::engine::{Input, LinkId, PeerLinkId};
+use disque::engine::{LinkId, PeerLinkId};
+use disque::internals::Input;
 
 use super::ledger::Id;
 use super::plan::{MS, OLDEST_BYTES, SECOND};

@@ -3,7 +3,8 @@
 
 use disque::aof::{JobRecord, Record};
 use disque::bus::{NodeFlags, NodeLine};
-use disque::engine::{Engine, Walk};
+use disque::engine::Walk;
+use disque::internals::Engine;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use disque::command::{self, Runs};
-use disque::engine::{ClientId, Engine};
+use disque::command;
+use disque::engine::ClientId;
+use disque::internals::{self, Engine, Runs};
 use disque::resp::RequestReader;
 
 use super::super::addresses::Addresses;
@@ -175,7 +176,7 @@ pub fn parse_error(args: &[&[u8]]) -> Option<String> {
     let mut reader = RequestReader::new();
     reader.next(&bytes).expect("the request is well-formed");
     let args = reader.args(&bytes);
-    match command::resolve(&COMMANDS, &args).map(|spec| spec.runs) {
+    match internals::resolve(&COMMANDS, &args).map(|spec| spec.runs) {
         Ok(Runs::InEngine(parse)) => parse(args).err().map(|error| text(&error.text())),
         Ok(_) => Some("ERR the command runs outside the engine".to_owned()),
         Err(error) => Some(text(&error.text())),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use disque::aof::SyncPolicy;
-use disque::command::COMMANDS as COMMAND_TABLE;
+use disque::internals::COMMANDS as COMMAND_TABLE;
 
 use super::super::chance::Chance;
 use super::catalog::{COMMANDS, CONFLICTS, NEEDS, OPTIONS, PLANNED, POLICIES, Role, SINGLE_COPY};

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use disque::engine::{Control, Input};
+use disque::internals::{Control, Input};
 use disque::types::NodeId;
 
 use super::super::plan::{Fault, Kind as WorldFault};

@@ -3,7 +3,8 @@
 //! Bytes that begin with the signature are taken as they are. Of others the first two say what frame the rest is the
 //! body of, so that the lengths in front need not be guessed.
 
-use disque::bus::{Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, decode};
+use disque::bus::{Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN};
+use disque::internals::{Message, decode};
 use disque::types::{NodeId, UnixMillis};
 
 const NOW: UnixMillis = UnixMillis(1_795_315_000_123);
@@ -77,7 +78,7 @@ fn check(frame: &[u8]) {
 fn said(peer: Option<Features>, header: &Header, messages: &[Message<'_>]) -> Vec<u8> {
     let mut writer = FrameWriter::new();
     writer.set_features(peer);
-    messages.iter().for_each(|message| assert!(writer.push(header, message, NOW)));
+    messages.iter().for_each(|message| assert!(writer.push_message(header, message, NOW)));
     let bytes = writer.bytes().to_vec();
     writer.consume(bytes.len());
     assert_eq!(writer.pending(), 0);

@@ -7,13 +7,13 @@
 //! * a request holds what its documentation promises, and written out as arguments again, it is parsed to itself.
 
 use disque::admin::trace_line;
-use disque::command::{
-    COMMANDS, CommandError, CommandTable, Runs, ShellCommand, command_reply, lookup, resolve,
-};
 use disque::engine::{
     AddJob, AddJobs, AddUnique, ClusterRequest, CronRequest, Failure, FencedAct, GetJob, Global, JScan,
     JScanReply, JobStates, KeyRequest, MoveJobs, OnceAdded, Order, QConf, QScan, ReplayJobs, Replication,
-    Request, ScanBudget, TopicRequest, Wait, With,
+    ScanBudget, TopicRequest, Wait, With,
+};
+use disque::internals::{
+    COMMANDS, CommandError, CommandTable, Request, Runs, ShellCommand, command_reply, lookup, resolve,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
@@ -231,7 +231,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::DelJob { ids } => on_ids("DELJOB", ids),
         Request::Enqueue { ids } => on_ids("ENQUEUE", ids),
         Request::Nack { ids, failure } => with_failure(on_ids("NACK", ids), failure),
-        Request::Fenced(fenced) => {
+        Request::Fenced(fenced, progress) => {
             let begin = |name| {
                 let mut words = on_queue(name, &fenced.id.text());
                 words.option("TOKEN", Some(fenced.token));
@@ -243,15 +243,15 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
                 FencedAct::Working { lease } => {
                     let mut words = begin("WORKING");
                     words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
-                    words
+                    with_text(words, "PROGRESS", progress.as_deref())
                 }
             }
         }
         Request::Dequeue { ids } => on_ids("DEQUEUE", ids),
-        Request::Working { id, lease } => {
+        Request::Working { id, lease, progress } => {
             let mut words = on_queue("WORKING", &id_text(*id));
             words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
-            words
+            with_text(words, "PROGRESS", progress.as_deref())
         }
         Request::Show { id, worker } => {
             let mut words = on_queue("SHOW", &id_text(*id));

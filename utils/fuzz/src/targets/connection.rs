@@ -11,11 +11,12 @@
 //! version, DEBUG FLUSHALL, SLOWLOG and LATENCY. The others are refused.
 
 use disque::admin::{KeptArgs, Latency, LatencyEvent, Slowlog};
-use disque::command::reply::{ReplyContext, encode};
-use disque::command::{
-    CommandError, CommandSpec, CommandTable, Runs, ShellCommand, command_reply, integer, resolve,
+use disque::command::reply::ReplyContext;
+use disque::engine::{ClientId, EngineSettings, Seed};
+use disque::internals::{
+    CommandError, CommandSpec, CommandTable, Effect, Effects, Engine, Input, Reply, Request, Runs,
+    ShellCommand, command_reply, encode_reply, integer, resolve,
 };
-use disque::engine::{ClientId, Effect, Effects, Engine, EngineSettings, Input, Reply, Request, Seed};
 use disque::resp::{Next, Output, Protocol, RequestReader, Value, write};
 use disque::types::{Args, JobId, Millis, NodeId, UnixMillis};
 
@@ -226,7 +227,7 @@ impl World {
                 self.added.push(*id);
             }
             let context = ReplyContext { protocol: self.protocol, local_ip: None, port: 7711 };
-            encode(reply, &self.effects, &context, &mut self.output);
+            encode_reply(reply, &self.effects, &context, &mut self.output);
         }
     }
 

@@ -12,13 +12,12 @@ use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU64};
 
 use arbitrary::{Result, Unstructured};
-use disque::bus::NodesConf;
-use disque::command::reply::{ReplyContext, encode};
+use disque::command::reply::ReplyContext;
 use disque::engine::{
-    AddJob, ClientId, ClusterRequest, Control, Effect, Effects, Engine, EngineSettings, EvictionPolicy,
-    Failure, GetJob, Input, JScan, JScanReply, JobState, JobStates, PauseState, QScan, Refusal, Replication,
-    Reply, Request, ScanBudget, Seed, Wait, With,
+    AddJob, ClientId, ClusterRequest, EngineSettings, EvictionPolicy, Failure, GetJob, JScan, JScanReply,
+    JobState, JobStates, PauseState, QScan, Replication, ScanBudget, Seed, Wait, With,
 };
+use disque::internals::{Control, Effect, Effects, Engine, Input, Refusal, Reply, Request, encode_reply};
 use disque::resp::{Output, Protocol};
 use disque::types::{Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};
 
@@ -288,7 +287,7 @@ impl World {
     fn on_one_id(&mut self, client: ClientId, input: &mut Unstructured<'_>) -> Result<()> {
         let id = JobId::parse(&self.id_text(input)?).ok();
         if input.ratio(2, 3)? {
-            self.ask(client, Request::Working { id, lease: None }, Asked::Other);
+            self.ask(client, Request::Working { id, lease: None, progress: None }, Asked::Other);
         } else {
             self.ask(
                 client,
@@ -430,14 +429,13 @@ impl World {
                     self.believe(asked, reply, &effects);
                     self.write(reply, &effects);
                 }
-                Effect::SaveNodes(conf) => {
-                    let text = conf.to_string();
-                    assert_eq!(NodesConf::parse(text.as_bytes()).as_ref(), Ok(&**conf));
-                }
+                Effect::SaveNodes(conf) => super::nodes_conf::check_saved(conf, &self.engine),
                 Effect::OpenLink { .. }
                 | Effect::CloseLink { .. }
                 | Effect::PeerFeatures { .. }
-                | Effect::Send { .. } => {
+                | Effect::Send { .. }
+                | Effect::WriteSegment(_)
+                | Effect::CorruptBodyDropped => {
                     panic!("a lone node talks to nobody: {effect:?}")
                 }
             }
@@ -480,7 +478,7 @@ impl World {
         for protocol in [Protocol::Resp3, Protocol::Resp2] {
             let context = ReplyContext { protocol, local_ip: None, port: 7711 };
             let mut output = Output::new();
-            encode(reply, effects, &context, &mut output);
+            encode_reply(reply, effects, &context, &mut output);
             let bytes = drain(&mut output);
             assert_one_reply(&bytes, protocol);
             self.transcript.extend(bytes);

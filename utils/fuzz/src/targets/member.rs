@@ -12,14 +12,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 
 use arbitrary::{Result, Unstructured};
-use disque::bus::{
-    Counts, Features, FrameWriter, Gossip, Header, Message, NodeFlags, NodesConf, Notice, Totals,
-};
+use disque::bus::{Counts, Features, FrameWriter, Gossip, Header, NodeFlags, NodesConf, Notice, Totals};
 use disque::engine::{
-    AddJob, ClientId, ClusterRequest, Control, Effect, Effects, Engine, EngineSettings, Failure, GetJob,
-    Input, LinkId, PauseState, PeerLinkId, Persistence, Replication, Reply, Request, Seed, SendTo, Via, Wait,
-    With,
+    AddJob, ClientId, ClusterRequest, EngineSettings, Failure, GetJob, LinkId, PauseState, PeerLinkId,
+    Persistence, Replication, Seed, SendTo, Via, Wait, With,
 };
+use disque::internals::{Control, Effect, Effects, Engine, Input, Message, Reply, Request};
 use disque::types::extras::Tag;
 use disque::types::{Args, BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
@@ -171,7 +169,12 @@ impl World {
             features: input.ratio(2, 3)?.then_some(Features::ALL),
         };
         let message = self.said(input)?;
-        self.step(Input::Message { via, header: &header, message });
+        match message {
+            Message::Notice { job, notice } => {
+                self.step(Input::Notices { sender: &header.sender, notices: &[(job, notice)] })
+            }
+            message => self.step(Input::Message { via, header: &header, message }),
+        }
         Ok(())
     }
 
@@ -325,7 +328,7 @@ impl World {
             4 => Request::Enqueue { ids },
             5 => Request::Nack { ids, failure: Failure { dead: input.arbitrary()?, ..Failure::default() } },
             6 => Request::Dequeue { ids },
-            7 => Request::Working { id, lease: None },
+            7 => Request::Working { id, lease: None, progress: None },
             _ => Request::Show { id, worker: false },
         };
         self.ask(client, request);
@@ -369,9 +372,8 @@ impl World {
                         self.ids.push(*id);
                     }
                 }
-                Effect::SaveNodes(conf) => {
-                    assert_eq!(NodesConf::parse(conf.to_string().as_bytes()).as_ref(), Ok(&**conf));
-                }
+                Effect::SaveNodes(conf) => super::nodes_conf::check_saved(conf, &self.engine),
+                Effect::WriteSegment(_) | Effect::CorruptBodyDropped => panic!("no body spills"),
                 Effect::OpenLink { link, .. } => {
                     assert_eq!(self.links.insert(*link, false), None, "a link is opened once");
                 }
@@ -405,7 +407,11 @@ impl World {
         };
         let mut writer = FrameWriter::new();
         writer.set_features(features);
-        assert!(writer.push(&self.engine.header(), message, self.now), "the peer knows {}", message.name());
+        assert!(
+            writer.push_message(&self.engine.header(), message, self.now),
+            "the peer knows {}",
+            message.name()
+        );
     }
 
     fn audit(&self) {

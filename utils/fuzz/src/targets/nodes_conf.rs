@@ -1,6 +1,7 @@
 //! Bytes as `nodes.conf`: refused with a reason, or a table that its own text gives back.
 
 use disque::bus::NodesConf;
+use disque::internals::{CHANGES_FOLLOW, Engine, apply_changes, change_lines};
 
 pub(super) fn run(data: &[u8]) {
     let conf = match NodesConf::parse(data) {
@@ -17,6 +18,16 @@ pub(super) fn run(data: &[u8]) {
     for line in text.lines() {
         assert_eq!(line.split(' ').count(), 6, "{line}");
     }
+}
+
+/// What an engine wants stored can be read back: its whole table, and the table with the changes appended.
+pub(super) fn check_saved(changes: &NodesConf, engine: &Engine) {
+    let whole = engine.nodes_conf();
+    assert_eq!(NodesConf::parse(whole.to_string().as_bytes()).as_ref(), Ok(&whole));
+    let text = format!("{whole}{CHANGES_FOLLOW}\n{}", change_lines(&changes.policies));
+    let mut expected = whole;
+    apply_changes(&mut expected.policies, changes.policies.clone());
+    assert_eq!(NodesConf::parse(text.as_bytes()), Ok(expected));
 }
 
 pub(super) fn words() -> Vec<Vec<u8>> {

@@ -1,8 +1,7 @@
 //! Frames of a link with a secret, changed on their way: a node believes exactly those before the first change.
 
-use disque::bus::{
-    ClusterSecrets, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, Session, decode,
-};
+use disque::bus::{ClusterSecrets, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Session};
+use disque::internals::{Message, decode};
 use disque::types::{NodeId, UnixMillis};
 
 use super::meddling::{meddle, plan_and_texts, untouched};
@@ -20,12 +19,12 @@ pub(super) fn run(data: &[u8]) {
     let (mut there, mut back) = (FrameWriter::new(), FrameWriter::new());
     let mut opener = Session::opening(secrets([b"new", b"old"]), true, [1; 23], &mut there);
     let mut hearer = Session::accepting(secrets([b"old", b"new"]), true, [2; 23]);
-    there.push(&header, &said[0], NOW);
+    there.push_message(&header, &said[0], NOW);
     hearer.admit(&mut take(&mut there), &mut back).expect("it is a greeting");
     opener.admit(&mut take(&mut back), &mut there).expect("it is an answer");
     let mut frames = vec![take(&mut there)];
     for message in &said[1..] {
-        there.push(&header, message, NOW);
+        there.push_message(&header, message, NOW);
         frames.push(take(&mut there));
     }
 
