@@ -110,8 +110,7 @@ impl User {
     }
 
     /// Whether a command is among its commands. Single subcommands may be exceptions.
-    #[doc(hidden)]
-    pub fn may_run_command(&self, spec: &CommandSpec) -> Result<(), Denied> {
+    pub(crate) fn may_run_command(&self, spec: &CommandSpec) -> Result<(), Denied> {
         self.may_run_form(Form::main(spec))
     }
 

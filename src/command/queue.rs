@@ -474,11 +474,17 @@ mod tests {
             );
             check_parsing(&format!("{command} {ID} {BAD_ID}"), "-BADID Invalid Job ID format.");
         }
-        check_parsing(&format!("WORKING {ID}"), &format!("Working {{ id: Some({ID}), lease: None }}"));
-        check_parsing(&format!("WORKING {UNKNOWABLE_ID}"), "Working { id: None, lease: None }");
+        check_parsing(
+            &format!("WORKING {ID}"),
+            &format!("Working {{ id: Some({ID}), lease: None, progress: None }}"),
+        );
+        check_parsing(
+            &format!("WORKING {UNKNOWABLE_ID}"),
+            "Working { id: None, lease: None, progress: None }",
+        );
         check_parsing(
             &format!("WORKING {ID} FOR 10m"),
-            &format!("Working {{ id: Some({ID}), lease: Some(Millis(600000)) }}"),
+            &format!("Working {{ id: Some({ID}), lease: Some(Millis(600000)), progress: None }}"),
         );
         check_parsing(&format!("WORKING {BAD_ID}"), "-BADID Invalid Job ID format.");
         check_parsing("WORKING", "-ERR wrong number of arguments for 'working' command");

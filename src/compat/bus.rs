@@ -225,7 +225,7 @@ impl FrameWriter {
 /// Looks at the length first, then at the version, the checksum if there is one, the type and the sender. Whether the
 /// sender is known, and may say this, is not asked here.
 pub fn decode(frame: &[u8], now: UnixMillis) -> Result<(Header, Messages<'_>), BusError> {
-    internal::decode(frame, now).map(|(header, messages)| (header, Messages(messages.packed())))
+    internal::decode(frame, now).map(|(header, messages)| (header, Messages { core: messages.packed() }))
 }
 
 /// The messages of a frame, in the order in which they were said: one, or those of a batch.
@@ -233,12 +233,14 @@ pub fn decode(frame: &[u8], now: UnixMillis) -> Result<(Header, Messages<'_>), B
 /// Errors come from batches alone, and do not close the link. After one there are no more, unless the faulty message
 /// had its length in front.
 #[derive(Clone, Debug)]
-pub struct Messages<'a>(internal::Messages<'a>);
+pub struct Messages<'a> {
+    core: internal::Messages<'a>,
+}
 
 impl<'a> Iterator for Messages<'a> {
     type Item = Result<Message<'a>, BusError>;
 
     fn next(&mut self) -> Option<Result<Message<'a>, BusError>> {
-        Some(self.0.next()?.map(Convert::convert))
+        Some(self.core.next()?.map(Convert::convert))
     }
 }

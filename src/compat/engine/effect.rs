@@ -74,7 +74,13 @@ impl Outgoing {
     /// the step appends is as safe as the operator wants it.
     pub fn is_promise(&self) -> bool {
         match self {
-            Outgoing::Other(message) if let Message::Kept { question: 0, whole, .. } = **message => whole,
+            Outgoing::Other(message) => matches!(
+                **message,
+                Message::KeyIs { .. }
+                    | Message::GotJobs { .. }
+                    | Message::Group(_)
+                    | Message::Kept { question: 0, whole: true, .. }
+            ),
             _ => self.to_core().is_promise(),
         }
     }
