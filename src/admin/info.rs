@@ -267,10 +267,10 @@ pub fn render<'a>(source: &InfoSource<'_>, sections: impl Iterator<Item = &'a [u
     render_with(source, None, sections)
 }
 
-/// The same with the parts of the memory, and the bodies on disk.
+/// The same with the parts of the memory, the bodies on disk, and the number of unmet seeds.
 pub(crate) fn render_with<'a>(
     source: &InfoSource<'_>,
-    more: Option<(&MemoryParts, &SpillFacts)>,
+    more: Option<(&MemoryParts, &SpillFacts, u16)>,
     sections: impl Iterator<Item = &'a [u8]>,
 ) -> String {
     let mut wanted: Vec<Vec<u8>> = sections.map(<[u8]>::to_ascii_lowercase).collect();
@@ -287,8 +287,9 @@ pub(crate) fn render_with<'a>(
         if wanted.iter().any(includes) {
             write(source, &mut page);
             match (name, more) {
-                ("memory", Some((parts, _))) => memory_parts(parts, &mut page),
-                ("persistence", Some((_, facts))) => spill(facts, &mut page),
+                ("memory", Some((parts, ..))) => memory_parts(parts, &mut page),
+                ("persistence", Some((_, facts, _))) => spill(facts, &mut page),
+                ("cluster", Some((.., seeds))) => page.field("cluster_unmet_seeds", seeds),
                 _ => {}
             }
         }

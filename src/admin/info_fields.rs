@@ -222,6 +222,10 @@ pub(super) const SECTIONS: [Section; 10] = [
             ("cluster_links_cut_overflow", "links closed by `cluster-link-sendbuf-limit`"),
             ("cluster_links_cut_too_many", "links closed because there were too many"),
             ("cluster_links_cut_distrusted", "links closed for failed authentication"),
+            (
+                "cluster_unmet_seeds",
+                "seeds that a new node has not met, while it lacks nodes for three replicas",
+            ),
         ],
     },
 ];

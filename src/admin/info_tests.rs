@@ -87,7 +87,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
     edit(&mut source);
     render_with(
         &source,
-        Some((&crate::types::MemoryParts { results: 5, ..Default::default() }, &Default::default())),
+        Some((&crate::types::MemoryParts { results: 5, ..Default::default() }, &Default::default(), 0)),
         section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes),
     )
 }
@@ -142,7 +142,7 @@ fn the_default_text_has_every_field_in_its_place() {
         "cluster_frames_dropped_checksum:0", "cluster_frames_dropped_batch:0",
         "cluster_frames_dropped_distrusted:0", "cluster_links_cut_garbage:0",
         "cluster_links_cut_stalled:0", "cluster_links_cut_overflow:0", "cluster_links_cut_too_many:1",
-        "cluster_links_cut_distrusted:0",
+        "cluster_links_cut_distrusted:0", "cluster_unmet_seeds:0",
     ]);
     assert_eq!(info(|_| {}, None), expected);
     assert_eq!(info(|_| {}, Some("Default")), expected);

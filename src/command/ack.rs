@@ -102,9 +102,6 @@ fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
 }
 
-/// For how long ACKJOB … THEN can be repeated though the next job is over.
-const REPEATABLE: Millis = Millis(600_000);
-
 /// ACKJOB id [TOKEN token] [RESULT data] THEN ADDJOB …
 fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError> {
     let id = arguments::job_id(args.at(1))?.ok_or(CommandError::BadJobId)?;
@@ -126,7 +123,12 @@ fn parse_chain(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandError>
         Request::AddUnique(next) => next,
         Request::AddJob(job) => {
             let key = format!("after {id}").into_bytes().into();
-            let unique = Unique { key, window: Some(REPEATABLE), is_cause: true, ..Unique::default() };
+            let unique = Unique {
+                key,
+                window: Some(crate::types::limits::THEN_REPEATABLE),
+                is_cause: true,
+                ..Unique::default()
+            };
             Box::new(AddUnique { job, unique })
         }
         _ => return Err(CommandError::ThenForm),

@@ -78,7 +78,7 @@ pub(crate) use cluster::UnresolvedSeeds;
 pub(crate) use router::inbox::step_notices;
 #[doc(hidden)]
 pub use router::membership::{is_starting, prepare_to_stop};
-pub(crate) use router::membership::{lacks_seeds, set_unresolved_seeds};
+pub(crate) use router::membership::{lacks_seeds, set_unresolved_seeds, unmet_seeds};
 pub(crate) use runtime::effort::Effort;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
@@ -224,8 +224,7 @@ impl Engine {
 
     /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
     pub fn looks_for_nodes(&self) -> bool {
-        let nodes = &self.store.nodes;
-        nodes.is_alone() || nodes.misses_members() || u64::from(nodes.default_replicate()) > nodes.size()
+        self.store.nodes.is_alone() || self.store.nodes.misses_members() || unmet_seeds(self) > 0
     }
 
     /// This node's identity.
@@ -282,7 +281,10 @@ impl Engine {
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),
-            Request::Enqueue { ids } => worker::enqueue_jobs(&mut self.store, &mut self.replicator, ids, out),
+            Request::Enqueue { ids } => {
+                let Engine { store, replicator, searches, features, .. } = self;
+                return features.commits.enqueue(store, replicator, searches, client, ids, out);
+            }
             Request::Nack { ids, failure } => {
                 retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, out)
             }

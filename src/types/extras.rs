@@ -171,6 +171,8 @@ pub const ROWS: &[ExtraRow] = &[
 
 /// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
 pub const PRIORITY: Tag = Tag(23);
+/// For how long the job's ID must be remembered after its end, since the THEN that added it may be repeated.
+pub(crate) const REPEATABLE: Tag = Tag(40);
 /// The name of the job's group.
 pub const GROUP: Tag = Tag(24);
 /// Most bytes of that name.
@@ -382,6 +384,7 @@ impl<'a> Extras<'a> {
             STAYS,
             COMMITTED,
             REPLACES,
+            REPEATABLE,
             PROGRESS,
         ] {
             if list.get(tag).is_some() {

@@ -40,3 +40,6 @@ pub const MAX_CLIENT_PORT: u16 = 65_535 - BUS_PORT_OFFSET;
 pub fn is_client_name(name: &[u8]) -> bool {
     name.iter().all(|b| (b'!'..=b'~').contains(b))
 }
+
+/// For how long ACKJOB … THEN can be repeated although the next job is over.
+pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);

@@ -206,3 +206,22 @@ fn cancelling_by_key_says_that_the_job_may_be_on_a_node_that_is_down() {
     );
     assert_eq!(net.say(1, "CANCEL KEY q replicated"), ":1");
 }
+
+#[test]
+fn a_repeated_chain_with_a_key_neither_adds_nor_replaces_a_job() {
+    for replicas in [1, 3] {
+        let mut net = Net::cluster(3);
+        let first = net.add_job(0, "ADDJOB q one 1000");
+        let add = format!("ADDJOB next x 1000 REPLICATE {replicas} DEDUP k REPLACE");
+        let chain = format!("ACKJOB {first} THEN {add}");
+        let second = net.add_job(0, &chain);
+        assert_eq!(net.add_job(1, &chain), second);
+        net.say(0, &format!("ACKJOB {second}"));
+        net.run(Millis::from_secs(300));
+        assert_eq!(net.add_job(1, &chain), second);
+        let newer = net.add_job(0, &add);
+        assert_eq!(net.add_job(2, &chain), second);
+        net.run(Millis(100));
+        assert_eq!([net.take(0, "next"), net.take(0, "next")], [Some(newer), None]);
+    }
+}

@@ -65,10 +65,45 @@ fn of_two_committed_transactions_with_the_same_key_the_first_runs() {
     assert_eq!(net.holders(&jobs[0]), 0);
 }
 
+/// The commits, or a commit and a plain add, come at once or a second apart, at nodes that hold only their own job.
+#[test]
+fn a_commit_takes_its_key_in_the_whole_cluster() {
+    let cases = [1, 2, 3].into_iter().flat_map(|replicas| [(replicas, 0), (replicas, 1000)]);
+    for (replicas, pause) in cases {
+        let mut net = Net::cluster(5);
+        for key in 0..10 {
+            let add = format!("ADDJOB q x 0 REPLICATE {replicas} DEDUP {key}");
+            let [first, second] = [0, 1].map(|place| net.add_job(place, &format!("{add} PREPARED 1m")));
+            let rival = if key % 2 == 0 { format!("ENQUEUE {second}") } else { add };
+            net.tell(1, &rival);
+            net.run(Millis(pause));
+            assert_eq!(net.say(0, &format!("ENQUEUE {first} {first}")), ":1");
+            net.run(Millis(200));
+        }
+        let queued: u64 =
+            (0..5).map(|place| net.say(place, "QLEN q")[1..].parse::<u64>().expect("a number")).sum();
+        assert_eq!(queued, 10, "{replicas} replicas, {pause} ms apart");
+    }
+}
+
+#[test]
+fn the_commit_of_a_replacement_spares_a_job_that_runs_at_another_node() {
+    let mut net = Net::cluster(3);
+    let old = net.add_job(0, "ADDJOB q old 1000 DEDUP k");
+    let new = net.add_job(1, "ADDJOB q new 1000 DEDUP k REPLACE PREPARED 60");
+    assert_eq!(net.take(0, "q").as_ref(), Some(&old));
+    assert_eq!(net.say(2, &format!("ENQUEUE {new}")), ":1");
+    net.run(Millis(100));
+    assert_eq!(net.say(0, &format!("WORKING {old}")), ":300");
+    assert_eq!(net.holders(&new), 0);
+}
+
 #[test]
 fn a_repeated_chain_prepares_one_job() {
-    let mut net = Net::cluster(3);
-    let first = net.add_job(0, "ADDJOB q one 1000");
-    let chain = format!("ACKJOB {first} THEN ADDJOB next two 1000 PREPARED 1m");
-    assert_eq!(net.add_job(0, &chain), net.add_job(1, &chain));
+    for key in ["", " DEDUP k", " DEDUP k REPLACE"] {
+        let mut net = Net::cluster(3);
+        let first = net.add_job(0, "ADDJOB q one 1000");
+        let chain = format!("ACKJOB {first} THEN ADDJOB next two 1000 PREPARED 1m{key}");
+        assert_eq!(net.add_job(0, &chain), net.add_job(1, &chain), "{key}");
+    }
 }

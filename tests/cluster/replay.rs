@@ -134,3 +134,15 @@ fn a_node_runs_a_hundred_replays_at_a_time() {
     let answers: Vec<String> = (0..101).map(|number| net.say(0, &format!("REPLAY q{number}"))).collect();
     assert!(answers[99].contains("name") && answers[100].starts_with("-ERR 100 queues"), "{answers:?}");
 }
+
+#[test]
+fn a_replay_that_waits_for_room_counts_the_jobs_that_it_has_added() {
+    let mut net = with_kept_jobs(1, 5);
+    net.say(0, "QCONF SET again max-length 2");
+    net.say(0, "REPLAY q INTO again");
+    net.run(Millis(3000));
+    assert!(net.say(0, "REPLAY q STATE").contains("replayed $1 2"));
+    net.say(0, "QCONF DEL again");
+    net.run(Millis(3000));
+    assert!(net.say(0, "REPLAY q STATE").contains("replayed $1 5"));
+}

@@ -145,10 +145,12 @@ fn a_restarted_node_serves_nobody_before_it_knows_what_it_has_missed() {
     let (first, second) = (node(&dirs[0], CLOSED), node(&dirs[1], &args));
     join(&first, &second);
     ok(&first, "ACL SETUSER ann on >secret ~* +@all");
-    wait_for_users(&second, "ann default");
+    ok(&first, "ACL SETUSER bob on >secret ~* +@all");
+    wait_for_users(&second, "ann bob default");
     let add = |queue| text(&second.connect().run(&format!("ADDJOB {queue} x 0 REPLICATE 1")));
     let [cancelled, ..] = ["cancelled", "purged", "paused"].map(add);
     drop(second);
+    ok(&first, "ACL SETUSER bob -info");
     for command in
         ["ACL DELUSER ann", &format!("CANCEL {cancelled}"), "QPURGE purged", "PAUSE paused out bcast"]
     {
@@ -162,10 +164,10 @@ fn a_restarted_node_serves_nobody_before_it_knows_what_it_has_missed() {
         (second.connect(), second.connect(), Connection::open(http_port));
     ann.send(&["AUTH", "ann", "secret"]);
     worker.send(&["GETJOB", "NOHANG", "FROM", "cancelled", "purged", "paused"]);
-    browser.send_raw(b"GET /metrics HTTP/1.0\r\nAuthorization: Bearer ann:secret\r\n\r\n");
+    browser.send_raw(b"GET /metrics HTTP/1.0\r\nAuthorization: Bearer bob:secret\r\n\r\n");
     drop(frozen);
     assert!(matches!(ann.reply(), Value::Error(text) if text.starts_with(b"WRONGPASS")));
     assert_eq!(worker.reply(), Value::NullArray);
     let response = String::from_utf8_lossy(&browser.rest()).into_owned();
-    assert_eq!(response.split(' ').nth(1), Some("401"), "{response}");
+    assert_eq!(response.split(' ').nth(1), Some("403"), "{response}");
 }

@@ -213,6 +213,11 @@ fn a_new_node_whose_seeds_do_not_resolve_confirms_no_job_with_one_replica() {
     let mut new = Node::start(&seeds);
     for _ in 0..2 {
         assert!(matches!(new.run("ADDJOB q x 0"), Value::Error(text) if text.starts_with(b"NOREPL")));
+        let mut check = Command::new(env!("CARGO_BIN_EXE_disque"));
+        let report =
+            check.args(["-p", &new.port().to_string(), "--cluster", "check"]).output().expect("it runs");
+        assert!(String::from_utf8_lossy(&report.stdout).contains("has not met 1 node of its cluster-seeds"));
+        assert_eq!(report.status.code(), Some(1));
         new.kill();
         new.server = run(new.dir.path(), &seeds);
     }

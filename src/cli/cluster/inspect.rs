@@ -19,6 +19,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     faults.extend(missing.iter().map(|(member, reason)| unreachable(&nodes[0], member, reason)));
     nodes.iter().for_each(|node| views(node, &nodes, &mut faults));
     faults.extend(nodes.iter().filter_map(refused));
+    faults.extend(nodes.iter().filter_map(unmet_seeds));
     clocks(&mut nodes, &mut faults)?;
     let mut stdout = io::stdout().lock();
     if cluster.json {
@@ -118,6 +119,15 @@ fn refused(node: &Node) -> Option<String> {
             node.name(),
             node.bus_port()
         )
+    })
+}
+
+/// A new node whose jobs lack replicas, or are refused, until more of its seeds answer.
+fn unmet_seeds(node: &Node) -> Option<String> {
+    let unmet = node.number("cluster_unmet_seeds");
+    (unmet > 0).then(|| {
+        let nodes = counted(unmet, "node", "nodes");
+        format!("{} has not met {nodes} of its cluster-seeds. Start them, or correct the names", node.name())
     })
 }
 

@@ -31,6 +31,7 @@ impl FeatureSet {
             }
             Lifecycle::Flushed => {
                 self.moves = Moves::default();
+                self.commits = Default::default();
                 self.replays.clear();
                 self.end_waits.forget_subscriptions(store);
                 self.joining.jobs_were_flushed();

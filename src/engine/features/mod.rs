@@ -3,6 +3,7 @@
 pub(crate) mod adding;
 pub(crate) mod bulk;
 mod catch_up;
+pub(crate) mod commits;
 pub(crate) mod dead_letter;
 pub(crate) mod fencing;
 pub(crate) mod history;
@@ -52,6 +53,7 @@ pub(crate) struct FeatureSet {
     pub(crate) missed_bindings: MissedBindings,
     pub(crate) forwards: Forwards,
     pub(crate) catch_ups: catch_up::CatchUps,
+    pub(crate) commits: commits::Commits,
     pub(crate) joining: Joining,
     pub(crate) transfers: Transfers,
 }

@@ -9,7 +9,7 @@
 //! agree on who asks. Until the commit, the job's `additional_deliveries` counts the questions that were due while this node ran.
 
 use super::topics::fan_out;
-use crate::bus::{Counts, Message};
+use crate::bus::Counts;
 use crate::engine::admission::add;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
@@ -21,14 +21,13 @@ use crate::engine::replication::pending::Then;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
-use crate::engine::store::details::job_ids;
 use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
 use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{ATTRIBUTES, FIRST_DELAY, PREPARED, set_attribute};
-use crate::types::{ArgList, Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
+use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
 /// How often is asked before a prepared job is given up.
 const MOST_QUESTIONS: u32 = 15;
@@ -66,33 +65,7 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Ques
     unreachable!("the pause doubles until it is the longest")
 }
 
-/// ENQUEUE names jobs that this node does not hold. They may be prepared, and whoever answers a question may be at any node.
-pub(super) fn commit_elsewhere(store: &mut Store, ids: ArgList<'_>, out: &mut Effects) {
-    let jobs: Vec<JobId> = job_ids(ids).filter(|id| !store.remembers(id)).collect();
-    if !jobs.is_empty() {
-        store.nodes.send_all(store.nodes.responsive(), &Message::Commit { jobs }, out);
-    }
-}
-
-/// COMMIT: one holder of each prepared job queues it, and so tells the others.
-pub(crate) fn commit_message(
-    store: &mut Store,
-    replicator: &mut Replicator,
-    jobs: &[JobId],
-    out: &mut Effects,
-) {
-    for id in jobs {
-        let Some(index) = store.jobs.find(id) else { continue };
-        let job = &store.jobs[index];
-        if store.jobs.extras(job).get(PREPARED).is_some()
-            && store.is_first_of(job.replicas.confirmed().intersection(store.nodes.responsive()), *id)
-        {
-            commit_prepared(store, replicator, index, out);
-        }
-    }
-}
-
-/// ENQUEUE has named a prepared job. False if it does not exist yet.
+/// Commits a prepared job, as far as this node knows its key. False if it does not exist yet.
 pub(super) fn commit_prepared(
     store: &mut Store,
     replicator: &mut Replicator,
@@ -103,7 +76,7 @@ pub(super) fn commit_prepared(
         return false;
     }
     store.hold_replies(Hold::Policy);
-    if !resolve::claim_key(store, replicator, index, out) {
+    if !resolve::claim_key_here(store, replicator, index, out) {
         // Another job has got its key meanwhile, and stands for it.
         replicator.ack_known(store, index, EndReason::Dropped, out);
         return true;

@@ -1,42 +1,16 @@
-//! The commands that move a job between its queue and a worker: ENQUEUE, DEQUEUE and WORKING.
+//! The commands that move a job between its queue and a worker: DEQUEUE and WORKING.
 
-use super::prepared;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
 use crate::engine::store::job::Job;
 use crate::engine::store::journal::Change;
-use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::{Due, time_to_requeue};
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{COMMITTED, FIRST_DELAY, PREPARED};
+use crate::types::extras::FIRST_DELAY;
 use crate::types::{ArgList, Extras, JobId, Millis, NodeId, UnixMillis};
-
-/// ENQUEUE: how many of the jobs were queued.
-pub(crate) fn enqueue_jobs(
-    store: &mut Store,
-    replicator: &mut Replicator,
-    ids: ArgList<'_>,
-    out: &mut Effects,
-) -> Reply {
-    prepared::commit_elsewhere(store, ids, out);
-    let mut count = 0;
-    for id in job_ids(ids) {
-        let Some(index) = store.jobs.find(&id) else { continue };
-        let extras = store.jobs.extras(&store.jobs[index]);
-        count += i64::from(match (extras.get(PREPARED), extras.get(COMMITTED)) {
-            (Some(_), _) => prepared::commit_prepared(store, replicator, index, out),
-            // A commit may be repeated, and must not take the job from its worker or cut its delay short.
-            (None, Some(_)) => false,
-            (None, None) if store.jobs[index].phase.is_held() && handoff::is_replaced(store, &id) => false,
-            (None, None) => store.queue(index, Cause::Command, out),
-        });
-    }
-    Reply::Int(count)
-}
 
 /// DEQUEUE: how many of the jobs were taken out of their queues.
 pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {

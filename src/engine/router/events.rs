@@ -12,6 +12,7 @@ use crate::engine::replication::release;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::store::phase::Phase;
+use crate::types::JobId;
 
 impl Engine {
     /// Does what a step has left to its end. Most steps leave nothing.
@@ -98,24 +99,14 @@ impl Engine {
                 self.searches.key_has_job(&mut self.store, &mut self.replicator, key, job, out)
             }
             Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.store, key, why, out),
-            Event::UniqueJobSettled { origin, result } => match (origin, result) {
-                (OnceAdded::Replayed { task }, result) => self.features.replays.job_was_replayed(
-                    &mut self.store,
-                    &mut self.replicator,
-                    &mut self.searches,
-                    task,
-                    result,
-                    out,
-                ),
-                (OnceAdded::ScheduleRan { schedule, time }, Ok(job)) => {
-                    self.features.schedules.schedule_ran(&mut self.store, &schedule, time, Some(job), out)
-                }
-                (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
-                    self.features.schedules.schedule_failed(&schedule, why)
-                }
-                // Its client has the refusal.
-                (OnceAdded::EndJob { .. }, _) => {}
-            },
+            Event::KeyClaimed { job, client, holder } => self.features.commits.key_claimed(
+                &mut self.store,
+                &mut self.replicator,
+                (job, holder),
+                client,
+                out,
+            ),
+            Event::UniqueJobSettled { origin, result } => self.unique_job_settled(origin, result, out),
             Event::Offered(queue) => self.delivery.bring_together(&mut self.store, queue, out),
             Event::JobEnded(job) => self.features.end_waits.job_has_ended(&mut self.store, job, out),
             Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.store, job),
@@ -129,6 +120,27 @@ impl Engine {
                 purge::end_skipped(&mut self.store, &mut self.replicator, job, out)
             }
             Event::ScheduleChanged(name) => self.features.schedules.schedule_changed(&mut self.store, &name),
+        }
+    }
+
+    fn unique_job_settled(&mut self, origin: OnceAdded, result: Result<JobId, Refusal>, out: &mut Effects) {
+        match (origin, result) {
+            (OnceAdded::Replayed { task }, result) => self.features.replays.job_was_replayed(
+                &mut self.store,
+                &mut self.replicator,
+                &mut self.searches,
+                task,
+                result,
+                out,
+            ),
+            (OnceAdded::ScheduleRan { schedule, time }, Ok(job)) => {
+                self.features.schedules.schedule_ran(&mut self.store, &schedule, time, Some(job), out)
+            }
+            (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
+                self.features.schedules.schedule_failed(&schedule, why)
+            }
+            // Its client has the refusal.
+            (OnceAdded::EndJob { .. }, _) => {}
         }
     }
 
@@ -148,7 +160,8 @@ impl Engine {
                 self.replicator.producer_gone(&mut self.store, what, out)
             }
             Some(WaitsFor::Outcomes) => self.features.end_waits.drop_wait(&mut self.store, client),
-            Some(WaitsFor::Key | WaitsFor::Nodes) | None => {}
+            Some(WaitsFor::Key) => self.features.commits.forget_client(client),
+            Some(WaitsFor::Nodes) | None => {}
         }
     }
 

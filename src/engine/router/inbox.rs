@@ -13,7 +13,7 @@ use crate::engine::features::history::read;
 use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
-use crate::engine::features::{fencing, prepared};
+use crate::engine::features::{commits, fencing};
 use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer, unreadable};
 use crate::types::{Filter, FilterError, JobId, NodeId, NodeIndex, UnixMillis};
@@ -171,7 +171,7 @@ impl Engine {
                 self.features.shipments.need_matches(&mut self.store, sender, &queue, &filter)
             }
             Message::Commit { jobs } => {
-                prepared::commit_message(&mut self.store, &mut self.replicator, &jobs, out)
+                commits::commit_message(&mut self.store, &mut self.replicator, &mut self.searches, &jobs, out)
             }
             _ => self.query_message(sender, message, out),
         }

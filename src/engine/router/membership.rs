@@ -40,6 +40,12 @@ pub(crate) fn set_unresolved_seeds(engine: &mut Engine, unresolved: UnresolvedSe
     }
 }
 
+/// How many seeds a new node has yet to meet, as long as that leaves it with too few nodes for the default number of replicas.
+pub(crate) fn unmet_seeds(engine: &Engine) -> u16 {
+    let nodes = &engine.store.nodes;
+    if u64::from(nodes.default_replicate()) > nodes.size() { nodes.unmet_seeds() } else { 0 }
+}
+
 /// Whether this node is new and has met none of its seeds, so that it refuses jobs with the default number of replicas.
 pub(crate) fn lacks_seeds(engine: &Engine) -> bool {
     engine.is_alone()

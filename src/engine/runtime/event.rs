@@ -3,6 +3,7 @@
 //! The router delivers them in order before the step writes its log records. Plain ADDJOB, GETJOB and ACKJOB emit none.
 
 use super::handles::QueueId;
+use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::OnceAdded;
 use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -30,6 +31,8 @@ pub(crate) enum Event {
     KeyedJobCreated { key: KeyMark, job: JobId },
     /// The job for a key cannot be created.
     KeyedJobRefused { key: KeyMark, why: Refusal },
+    /// The nodes were asked about the key of a prepared job that a client commits. `holder` has the key, and keeps it.
+    KeyClaimed { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
     /// A request for a unique job is settled, and a feature waits for that.
     UniqueJobSettled { origin: OnceAdded, result: Result<JobId, Refusal> },
     /// The coordinator of this queue has learned of a job from its replica.

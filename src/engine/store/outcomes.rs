@@ -23,8 +23,8 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, RESULT, RESULT_DROPPED,
-    SPILLED, TOKEN, WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, REPEATABLE, RESULT,
+    RESULT_DROPPED, SPILLED, TOKEN, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 use rows::Rows;
@@ -337,7 +337,7 @@ impl Store {
         } else if is_from_key {
             self.recently_removed.insert(id, self.rt.now);
         }
-        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, RESULT]) {
+        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT]) {
             return;
         }
         let (keep, result) = (self.keep_of(index), extras.get(RESULT));
@@ -363,7 +363,8 @@ impl Store {
 
     /// How long the job's outcome is to stay, if its producer said so.
     pub(crate) fn keep_of(&self, index: JobIndex) -> Option<Millis> {
-        let keep = self.jobs.extras_at(index).number(KEEP).map(Millis);
+        let extras = self.jobs.extras_at(index);
+        let keep = extras.number(KEEP).max(extras.number(REPEATABLE)).map(Millis);
         keep.max(self.window_left(index))
     }
 

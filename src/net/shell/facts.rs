@@ -28,7 +28,11 @@ impl Server {
         };
         let text = admin::render_with(
             &source,
-            Some((&self.engine.memory_parts(), &self.spill_facts())),
+            Some((
+                &self.engine.memory_parts(),
+                &self.spill_facts(),
+                crate::engine::unmet_seeds(&self.engine),
+            )),
             args.iter().skip(1),
         );
         self.reply(slot, Value::bulk(text));

@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 
-use super::{Known, SearchStage, Searches, Wish, find_key, show};
+use super::{Known, SearchStage, Searches, find_key, show};
 use crate::bus::{KeyAnswer, KeyStage, Message};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::cluster::capabilities::KEYS;
@@ -21,6 +21,9 @@ const LINK_CHECK: Millis = Millis(20);
 const FIRST_ASKED: usize = 2;
 /// How long a node waits that gives way to another one: so long, and up to three times as long by chance.
 const GIVE_WAY: Millis = Millis(20);
+
+/// Stands for the ID of a job that will get a random one.
+const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 
 impl Searches {
     /// Asks the next nodes whether they know the key. When all have answered, it is free.
@@ -55,8 +58,8 @@ impl Searches {
         search.asked = search.asked.union(asked);
         search.silent = asked.without(unheard);
         let is_answered = search.silent.is_empty();
-        let adds = search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_)));
-        let job = search.derived_id.unwrap_or(JobId::from_bytes([0; 24]));
+        let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
+        let job = search.derived_id.unwrap_or(NO_JOB);
         let message = Message::AskKey { key, question: search.question, job, adds };
         store.nodes.send_all(asked, &message, out);
         if is_answered {
@@ -78,14 +81,16 @@ impl Searches {
         let (answer, found) = if adds && self.goes_before(store, sender, key) {
             (KeyAnswer::Wait, None)
         } else {
-            match find_key(store, key) {
+            // A repeated THEN must hear that its job has existed, even if another one has the key now.
+            let is_used = job != NO_JOB && store.is_id_used(&job);
+            match find_key(store, key).filter(|known| !is_used || known.id == job) {
                 Some(Known { id, stage, is_prepared }) => {
                     // Only its image tells that a job is prepared.
                     let image =
                         if adds && !is_prepared { None } else { show::image_for_show(store, id, out) };
                     (KeyAnswer::Known(id, stage), image)
                 }
-                None if store.is_id_used(&job) => (KeyAnswer::Used, None),
+                None if is_used => (KeyAnswer::Used, None),
                 None => (KeyAnswer::Free, None),
             }
         };
@@ -96,7 +101,7 @@ impl Searches {
     /// Whether this node is about to add a job with the key, and the other one has to wait.
     fn goes_before(&self, store: &Store, other: NodeIndex, key: KeyMark) -> bool {
         let Some(search) = self.by_key.get(&key) else { return false };
-        let adds = search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_)));
+        let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
         match search.stage {
             SearchStage::Creating => true,
             SearchStage::Ready | SearchStage::GivingWay => false,

@@ -24,10 +24,11 @@ use crate::engine::api::request::{AddJob, AddUnique, KeyRequest, OnceAdded, Uniq
 use crate::engine::replication::{Replicator, copy};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::Lifecycle;
+use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{KEY, PREPARED, TOKEN, WINDOW};
-use crate::types::{JobId, KeyMark, NodeSet, UnixMillis};
+use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
+use crate::types::{JobId, KeyMark, NodeSet, UnixMillis, limits};
 use resolve::{answer_key, check_predecessor};
 
 /// What a client wants of a key.
@@ -35,10 +36,19 @@ use resolve::{answer_key, check_predecessor};
 pub(super) enum Wish {
     /// That a job has it.
     Add(Box<Addition>),
+    /// That this prepared job takes it.
+    Commit { job: JobId, replace: bool, client: Option<ClientId> },
     /// To see the job that has it.
     Show,
     /// That the job that has it ends.
     Cancel,
+}
+
+impl Wish {
+    /// Whether the key will have a job afterwards, so that other nodes with such a wish must take turns.
+    fn takes_key(&self) -> bool {
+        matches!(self, Wish::Add(_) | Wish::Commit { .. })
+    }
 }
 
 /// A job that is to be added, as its request says.
@@ -61,12 +71,14 @@ impl Addition {
         }
     }
 
-    /// The ID of a job that follows from another one, whose ID is a part of the key.
+    /// The ID of a job that follows from another one. Unless the client chose the key, that job's ID is a part of it.
     fn derived_id(&self, store: &Store, queue: &[u8]) -> Option<JobId> {
-        let is_tick = matches!(self.unique.once_added, Some(OnceAdded::ScheduleRan { .. }));
-        (self.unique.is_cause && !is_tick).then(|| {
-            JobId::with_key(queue, &self.unique.key, 0, !admit::may_come_once(store, queue, &self.job))
-        })
+        let cause = match self.unique.once_added {
+            Some(OnceAdded::ScheduleRan { .. }) => return None,
+            _ if self.unique.is_cause => self.unique.key.to_vec(),
+            _ => [&self.unique.key, &self.predecessor()?.text()[..]].concat(),
+        };
+        Some(JobId::with_key(queue, &cause, 0, !admit::may_come_once(store, queue, &self.job)))
     }
 
     fn is_prepared(&self) -> bool {
@@ -186,7 +198,7 @@ impl Asker {
     fn new(client: Option<ClientId>, wish: Wish) -> Asker {
         let job = match &wish {
             Wish::Add(addition) => size_of::<Addition>() + addition.job.body.len(),
-            Wish::Show | Wish::Cancel => 0,
+            Wish::Commit { .. } | Wish::Show | Wish::Cancel => 0,
         };
         Asker { client, wish, bytes: size_of::<Asker>() + job }
     }
@@ -236,6 +248,9 @@ impl Searches {
         if let Some(window) = unique.window {
             job.extras.set(WINDOW, &window.0.to_le_bytes());
         }
+        if !unique.is_cause && matches!(unique.once_added, Some(OnceAdded::EndJob { .. })) {
+            job.extras.set(REPEATABLE, &limits::THEN_REPEATABLE.0.to_le_bytes());
+        }
         if is_free {
             let reply = self.add_alone(store, replicator, job, &unique, out);
             return answer_key(client, reply, out);
@@ -258,6 +273,22 @@ impl Searches {
             KeyRequest::Cancel { queue, key } => (queue, key, Wish::Cancel),
         };
         self.search(store, KeyMark::new(queue, name), queue, name, Asker::new(Some(client), wish));
+    }
+
+    /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyClaimed`] tells the result.
+    ///
+    /// False if there is no key, or nobody to ask.
+    ///
+    /// [`Event::KeyClaimed`]: crate::engine::runtime::event::Event::KeyClaimed
+    pub(crate) fn claim_key(&mut self, store: &mut Store, index: JobIndex, client: Option<ClientId>) -> bool {
+        let job = &store.jobs[index];
+        let extras = store.jobs.extras(job);
+        let marked = extras.get(KEY).and_then(<[u8]>::split_first_chunk).filter(|_| !store.nodes.is_alone());
+        let Some((mark, name)) = marked else { return false };
+        let (key, name, queue) = (KeyMark(*mark), name.to_vec(), store.queues.name(job.queue).to_vec());
+        let wish = Wish::Commit { job: job.id, replace: extras.get(REPLACES).is_some(), client };
+        self.search(store, key, &queue, &name, Asker::new(None, wish));
+        true
     }
 
     /// Looks at a search again at this time; never, if somebody else brings it on.
@@ -348,7 +379,7 @@ impl Searches {
                 return self.refuse_front(store, key, Refusal::NotReplicated, out);
             }
             Wish::Add(addition) => addition.derived_id(store, &search.queue),
-            Wish::Show | Wish::Cancel => None,
+            Wish::Commit { .. } | Wish::Show | Wish::Cancel => None,
         };
         let is_used = derived_id.is_some_and(|id| store.is_id_used(&id));
         self.last_question += 1;
@@ -359,6 +390,7 @@ impl Searches {
         (search.question, search.stage, search.began) = (question, SearchStage::Asking, store.rt.now);
         (search.ended, search.is_inherited) = (None, false);
         match known.filter(|known| self.settles(key, *known)) {
+            _ if is_used => self.key_is_free(store, replicator, key, out),
             Some(known) => self.key_is_known(store, replicator, key, known, None, out),
             None => self.ask_on(store, replicator, key, out),
         }

@@ -17,14 +17,19 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::key_index::mark_of;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::REPLACES;
+use crate::types::extras::{PREPARED, REPLACES};
 use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis, counted};
 
 impl Searches {
     /// Whether a job with the key settles what the first asker wants. If not, the search goes on as if the key were free.
     pub(super) fn settles(&mut self, key: KeyMark, known: Known) -> bool {
         let Some(search) = self.by_key.get_mut(&key) else { return false };
-        let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front() else { return true };
+        let addition = match search.askers.front().map(|asker| &asker.wish) {
+            Some(Wish::Add(_)) if search.derived_id == Some(known.id) => return true,
+            Some(Wish::Add(addition)) => addition,
+            Some(Wish::Commit { .. }) => return !known.is_prepared,
+            Some(Wish::Show | Wish::Cancel) | None => return true,
+        };
         let may_inherit = addition.predecessor().is_some() && !addition.unique.is_cause;
         if may_inherit && known.stage == KeyStage::Over && Some(known.id) != addition.predecessor() {
             search.ended = Some(known);
@@ -51,36 +56,35 @@ impl Searches {
             && let Some(asker) = search.askers.front()
         {
             // Those behind the first asker may want something else of the key, and get a search of their own.
-            if let Wish::Add(addition) = &asker.wish
-                && search.stage == SearchStage::Ready
-                && (!addition.is_met_by(known) || addition.predecessor().is_some())
-            {
+            let (is_met, replaces) = match &asker.wish {
+                Wish::Add(addition) => (
+                    addition.is_met_by(known) && addition.predecessor().is_none(),
+                    addition.unique.replace && search.derived_id != Some(id),
+                ),
+                Wish::Commit { job, replace, .. } => (false, *replace && *job != id),
+                Wish::Show | Wish::Cancel => (true, false),
+            };
+            if search.stage == SearchStage::Ready && !is_met {
                 return;
             }
-            if let Wish::Add(addition) = &asker.wish
-                && addition.unique.replace
-                && stage == KeyStage::Waits
-            {
+            if replaces && stage == KeyStage::Waits {
                 search.replaced = Some(id);
                 if search.stage == SearchStage::Asking && search.silent.is_empty() {
                     self.ask_on(store, replicator, key, out);
                 }
                 return;
             }
-            let is_last = matches!(asker.wish, Wish::Cancel);
+            let (is_last, is_own) = (matches!(asker.wish, Wish::Cancel), search.derived_id == Some(id));
             let (client, wish) = self.pop_front(store, key);
             match wish {
-                // The producer may roll back, which must not cancel a job that was committed before: it gets an ID that no job has.
-                Wish::Add(addition) if addition.is_prepared() && !known.is_prepared => self.answer_known(
-                    store,
-                    replicator,
-                    client,
-                    id.derive(Derivation::Question, b""),
-                    &addition.unique,
-                    out,
-                ),
                 Wish::Add(addition) => {
+                    // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
+                    let may_roll_back = addition.is_prepared() && !known.is_prepared && !is_own;
+                    let id = if may_roll_back { id.derive(Derivation::Question, b"") } else { id };
                     self.answer_known(store, replicator, client, id, &addition.unique, out)
+                }
+                Wish::Commit { job, client, .. } => {
+                    store.emit(Event::KeyClaimed { job, client, holder: Some(id) })
                 }
                 Wish::Show => {
                     let reply = match job {
@@ -112,7 +116,15 @@ impl Searches {
         out: &mut Effects,
     ) {
         self.plan_search(store, key, UnixMillis::NEVER);
-        if self.by_key[&key].replaced.is_none()
+        let search = &self.by_key[&key];
+        if let Some(id) = search.derived_id.filter(|_| search.is_used) {
+            // What was to be done because of the cause was done.
+            if let (client, Wish::Add(addition)) = self.pop_front(store, key) {
+                self.answer_known(store, replicator, client, id, &addition.unique, out);
+            }
+            return;
+        }
+        if search.replaced.is_none()
             && let Some(known) = find_key(store, key)
             && self.settles(key, known)
         {
@@ -123,31 +135,25 @@ impl Searches {
         if let Some(known) = search.ended.filter(|_| !search.is_inherited) {
             return self.key_is_known(store, replicator, key, known, None, out);
         }
-        let asker = search.askers.front().expect("a search has somebody who wants it");
-        let Wish::Add(_) = &asker.wish else {
-            let may_hold_it = store.nodes.members().intersection(store.nodes.those_maybe_with(KEYS));
-            let silent = may_hold_it.without(search.asked.without(self.unheard)).len();
-            return match self.pop_front(store, key) {
-                (client, Wish::Show) => answer_key(client, Reply::NoSuchJob, out),
-                (Some(client), _) if silent > 0 => out.refuse_partial(
-                    client,
-                    0,
-                    &format!("{} did not answer", counted(silent, "node", "nodes")),
-                ),
-                (client, _) => answer_key(client, Reply::Int(0), out),
-            };
-        };
-        if let Some(id) = search.derived_id.filter(|_| search.is_used) {
-            // It was there and is over: what was to be done because of the cause was done.
-            let (client, wish) = self.pop_front(store, key);
-
-            if let Wish::Add(addition) = wish {
-                self.answer_known(store, replicator, client, id, &addition.unique, out);
-            }
-
-            return;
+        if search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_))) {
+            return self.create_for_key(store, replicator, key, out);
         }
-        self.create_for_key(store, replicator, key, out);
+        let may_hold_it = store.nodes.members().intersection(store.nodes.those_maybe_with(KEYS));
+        let (silent, replaced) =
+            (may_hold_it.without(search.asked.without(self.unheard)).len(), search.replaced);
+        match self.pop_front(store, key) {
+            (_, Wish::Commit { job, client, .. }) => {
+                if let Some(old) = replaced.filter(|_| is_prepared(store, &job)) {
+                    replicator.cancel(store, &[old], out);
+                }
+                store.emit(Event::KeyClaimed { job, client, holder: None });
+            }
+            (client, Wish::Show) => answer_key(client, Reply::NoSuchJob, out),
+            (Some(client), _) if silent > 0 => {
+                out.refuse_partial(client, 0, &format!("{} did not answer", counted(silent, "node", "nodes")))
+            }
+            (client, _) => answer_key(client, Reply::Int(0), out),
+        }
     }
 
     /// Adds the job of the first asker.
@@ -323,9 +329,15 @@ pub(super) fn check_predecessor(store: &Store, addition: &Addition, is_new: bool
     if is_stale { Err(Refusal::Stale) } else { Ok(()) }
 }
 
-/// A prepared job is being committed, and takes its key: it replaces the job that has it, or is not needed. False if it
+/// Whether this node holds the job, and it waits for its commit.
+pub(crate) fn is_prepared(store: &Store, id: &JobId) -> bool {
+    let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+    job.is_some_and(|job| job.phase != Phase::Ended && store.jobs.extras(job).get(PREPARED).is_some())
+}
+
+/// A prepared job takes its key from the jobs of this node: it replaces the job that has it, or is not needed. False if it
 /// is not.
-pub(crate) fn claim_key(
+pub(crate) fn claim_key_here(
     store: &mut Store,
     replicator: &mut Replicator,
     index: JobIndex,

@@ -193,7 +193,7 @@ fields! {
     /// A tenant's limit on connections per node; 0 is unlimited.
     TenantMaxConnections = "tenant-max-connections", tenant_max_connections: u32 = 0;
 
-    /// Jobs created up to this Unix millisecond are deleted. A time in the future counts as now. `QPURGE` sets it.
+    /// Jobs created up to this Unix millisecond are deleted. A time in the future counts as now, and one from 10^13 on is refused. `QPURGE` sets it.
     PurgedUntil = "purged-until", purged_until: UnixMillis = UnixMillis(0);
 }
 

@@ -69,7 +69,9 @@ struct Task {
     from: Ctime,
     to: Ctime,
     stage: Stage,
+    /// The jobs of the finished pages, and the most that any attempt at the present one has added.
     replayed: u64,
+    replayed_of_page: u64,
     /// Why the page at hand has to be repeated.
     waiting: Option<&'static str>,
     /// Whether some page lacked the jobs of a failed node.
@@ -91,7 +93,7 @@ struct Adding {
     lanes: Vec<Vec<(JobId, Vec<u8>)>>,
     /// How many lanes have a job under way.
     busy: usize,
-    jobs: u64,
+    added: u64,
     next: Option<Ctime>,
 }
 
@@ -109,7 +111,7 @@ impl Task {
         let rows = [
             ("state", state.into()),
             ("name", self.name.to_vec()),
-            ("replayed", self.replayed.to_string().into_bytes()),
+            ("replayed", (self.replayed + self.replayed_of_page).to_string().into_bytes()),
         ];
         let waiting = self.waiting.filter(|_| self.is_running()).map(|why| ("waiting", why.into()));
         Reply::Words(rows.into_iter().chain(waiting).map(|(name, value)| vec![name.into(), value]).collect())
@@ -138,12 +140,12 @@ impl Task {
 
     /// Goes on to the next page, or repeats this one, if no job of it is under way any more.
     fn finish_page(&mut self, now: UnixMillis) {
-        let Stage::Adding(Adding { busy: 0, jobs, next, .. }) = self.stage else { return };
+        let Stage::Adding(Adding { busy: 0, next, .. }) = self.stage else { return };
         if self.waiting.is_some() {
             self.stage = Stage::ReadAt(now + PAUSE);
             return;
         }
-        self.replayed += jobs;
+        self.replayed += std::mem::take(&mut self.replayed_of_page);
         self.stage = match next.filter(|next| *next <= self.to) {
             Some(next) => {
                 self.from = next;
@@ -204,6 +206,7 @@ impl Replays {
             to,
             stage: Stage::ReadAt(store.rt.now),
             replayed: 0,
+            replayed_of_page: 0,
             waiting: None,
             is_partial: false,
         });
@@ -255,10 +258,9 @@ impl Replays {
         let is_slow = !page.missing.intersection(store.nodes.alive()).is_empty();
         task.waiting = is_slow.then_some("a node does not answer");
         task.is_partial |= !is_slow && !page.missing.is_empty();
-        let jobs = page.rows.len() as u64;
         let lanes = if is_slow { Vec::new() } else { lanes_of(page.rows) };
         let count = lanes.len();
-        task.stage = Stage::Adding(Adding { lanes, busy: 0, jobs, next: page.next });
+        task.stage = Stage::Adding(Adding { lanes, busy: 0, added: 0, next: page.next });
         for lane in 0..count {
             if let Some(job) = task.take_job(lane) {
                 searches.add_unique(store, replicator, None, job, out);
@@ -284,7 +286,10 @@ impl Replays {
         };
         let Stage::Adding(adding) = &mut self.tasks[at].stage else { return };
         adding.busy = adding.busy.saturating_sub(1);
+        adding.added += u64::from(result.is_ok());
+        let added = adding.added;
         let mut task = self.tasks.remove(at);
+        task.replayed_of_page = task.replayed_of_page.max(added);
         match result {
             Err(why) => task.waiting = Some(why.reason()),
             Ok(_) => {

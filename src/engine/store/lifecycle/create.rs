@@ -14,7 +14,7 @@ use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::replica_set::ReplicaSet;
 use crate::engine::store::tag_set::TagSet;
-use crate::types::extras::{GROUP, KEEP, PLACE, PREPARED, SPILLED, TARGETS, WINDOW};
+use crate::types::extras::{GROUP, KEEP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW};
 use crate::types::{Ctime, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 
 /// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
@@ -96,7 +96,7 @@ impl Store {
             extras.append(PLACE, &[&self.next_group_number().to_le_bytes()]);
         }
         self.jobs.set_extras(index, extras);
-        if tags.has_any(&[KEEP, WINDOW, TARGETS]) {
+        if tags.has_any(&[KEEP, WINDOW, REPEATABLE, TARGETS]) {
             self.hold_group_places(index);
             self.reserve_memory_for(index);
         }

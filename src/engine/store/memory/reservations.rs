@@ -28,7 +28,7 @@ impl Store {
         let (job, extras) = (&self.jobs[index], self.jobs.extras_at(index));
         let (mut has_outcome, mut has_targets) = (false, false);
         for (tag, _) in extras.iter() {
-            has_outcome |= tag == KEEP || tag == WINDOW;
+            has_outcome |= tag == KEEP || tag == WINDOW || tag == crate::types::extras::REPEATABLE;
             has_targets |= tag == TARGETS;
         }
         // What follows from a job with a spilled body gets its reference.

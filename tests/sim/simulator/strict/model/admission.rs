@@ -224,6 +224,13 @@ impl<'a> Model<'a> {
     fn check_known_key(&self, family: &Family<'a>) {
         let Some(job) = self.with_key(family).find(|job| family.id == Some(&job.id)) else { return };
         let other = self.family(job);
+        // results.md: THEN "is idempotent on any node for ten minutes".
+        if family.source == Source::Chain
+            && other.source == Source::Chain
+            && family.call().word(1) == other.call().word(1)
+        {
+            return;
+        }
         if other.has("PREPARED") && job.effective(&["ENQUEUE"]).all(|commit| commit.sent > family.finished) {
             let text = format!("the reply names {} ({}), which may yet be rolled back", job.id, job.body);
             self.report("prepared-job-shared", family.finished, family.body, text);

@@ -156,7 +156,7 @@ impl<'a> Model<'a> {
     fn check_shared_id(&mut self, jobs: &[usize]) {
         let predecessor = |index: &usize| {
             let family = self.family(&self.jobs[*index]);
-            (family.source == Source::Chain && !family.has("DEDUP")).then(|| family.call().word(1))
+            (family.source == Source::Chain).then(|| family.call().word(1))
         };
         if jobs.iter().all(|index| predecessor(index).is_some_and(|id| Some(id) == predecessor(&jobs[0]))) {
             return jobs.iter().for_each(|index| self.jobs[*index].has_twin = true);
