@@ -22,7 +22,7 @@ pub(super) struct Response {
     body: Bytes,
     headers: Vec<(&'static str, &'static str)>,
     /// The jobs that the body delivers.
-    jobs: Option<Deliveries>,
+    jobs: Option<Box<Deliveries>>,
 }
 
 impl Response {
@@ -53,7 +53,7 @@ impl Response {
     }
 
     pub(super) fn with_jobs(self, jobs: Option<Deliveries>) -> Response {
-        Response { jobs, ..self }
+        Response { jobs: jobs.map(Box::new), ..self }
     }
 
     pub(super) fn code(&self) -> u16 {
@@ -64,6 +64,8 @@ impl Response {
         let headers = self.headers.into_iter().chain(SECURITY_HEADERS);
         let response = hyper::Response::builder().status(self.code);
         let response = headers.fold(response, |response, (name, value)| response.header(name, value));
-        response.body((self.body, self.jobs)).expect("status codes and headers are constants")
+        response
+            .body((self.body, self.jobs.map(|jobs| *jobs)))
+            .expect("status codes and headers are constants")
     }
 }
