@@ -225,3 +225,20 @@ fn a_repeated_chain_with_a_key_neither_adds_nor_replaces_a_job() {
         assert_eq!([net.take(0, "next"), net.take(0, "next")], [Some(newer), None]);
     }
 }
+
+#[test]
+fn a_chain_that_found_its_key_taken_adds_nothing_when_it_is_repeated() {
+    let mut net = Net::cluster(3);
+    let other = net.add_job(0, "ADDJOB next other 0 DEDUP k");
+    net.take(0, "next");
+    let first = net.add_job(0, "ADDJOB q one 0");
+    let chain = format!("ACKJOB {first} THEN ADDJOB next stale 0 DEDUP k REPLACE");
+    for place in 0..3 {
+        assert_eq!(net.add_job(place, &chain), other);
+    }
+    net.say(0, &format!("ACKJOB {other}"));
+    net.run(Millis(100));
+    let newer = net.add_job(0, "ADDJOB next newer 0 DEDUP k");
+    assert_eq!(net.add_job(1, &chain), other);
+    assert_eq!([net.take(0, "next"), net.take(0, "next")], [Some(newer), None]);
+}

@@ -107,3 +107,15 @@ fn a_repeated_chain_prepares_one_job() {
         assert_eq!(net.add_job(0, &chain), net.add_job(1, &chain), "{key}");
     }
 }
+
+#[test]
+fn a_job_passes_its_key_on_to_a_prepared_successor_whatever_its_window() {
+    for nodes in [1, 3] {
+        let mut net = Net::cluster(nodes);
+        let first = net.add_job(0, "ADDJOB q one 0 DEDUP k WINDOW 1m");
+        let next = net.add_job(0, &format!("ACKJOB {first} THEN ADDJOB q two 0 DEDUP k PREPARED 60"));
+        net.run(Millis(100));
+        assert_eq!(net.say(0, &format!("ENQUEUE {next}")), ":1");
+        assert_eq!(net.take(0, "q"), Some(next));
+    }
+}

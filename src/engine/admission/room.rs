@@ -11,6 +11,9 @@ use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tenants::Usage;
 use crate::types::extras::{Pairs, TARGETS};
 
+/// The refusal of a job that is larger than a queue, and for which waiting is of no use.
+pub(crate) const NEVER_FITS: Refusal = Refusal::QueueTooLong;
+
 /// Refuses a job with a body of `bytes` if its queue, or a bound queue that gets it, would overflow on this node.
 ///
 /// True if any of these queues drops jobs when it is full. The job must then reserve its room, and be queued here.
@@ -30,6 +33,9 @@ pub(super) fn check_room(
         let capacity = Capacity::of(&store.policy_by_name(id, name));
         if capacity.overflow == Overflow::Reject {
             continue;
+        }
+        if capacity.is_exceeded(1, bytes) {
+            return Err(NEVER_FITS);
         }
         is_limited = true;
         let mut used = *from_topic.get_or_insert_with(|| {

@@ -6,9 +6,11 @@ use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
-use crate::engine::api::request::Request;
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::{OnceAdded, Request};
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
+use crate::types::JobId;
 
 impl FeatureSet {
     /// ADDJOB in any form, THEN and ADDJOBS.
@@ -34,6 +36,30 @@ impl FeatureSet {
                 }
             }
             _ => unreachable!("the caller has handled the others"),
+        }
+    }
+
+    /// A request for a unique job that a feature has made is settled.
+    pub(crate) fn unique_job_settled(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        searches: &mut Searches,
+        settled: (OnceAdded, Result<JobId, Refusal>),
+        out: &mut Effects,
+    ) {
+        match settled {
+            (OnceAdded::Replayed { task }, result) => {
+                self.replays.job_was_replayed(store, replicator, searches, task, result, out)
+            }
+            (OnceAdded::ScheduleRan { schedule, time }, Ok(job)) => {
+                self.schedules.schedule_ran(store, &schedule, time, Some(job), out)
+            }
+            (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
+                self.schedules.schedule_failed(&schedule, why)
+            }
+            // Its client has the refusal.
+            (OnceAdded::EndJob { .. }, _) => {}
         }
     }
 

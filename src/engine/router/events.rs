@@ -4,7 +4,6 @@ use crate::engine::Engine;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::OnceAdded;
 use crate::engine::features::bulk::purge;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{overflow, prepared};
@@ -12,7 +11,6 @@ use crate::engine::replication::release;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::store::phase::Phase;
-use crate::types::JobId;
 
 impl Engine {
     /// Does what a step has left to its end. Most steps leave nothing.
@@ -106,7 +104,10 @@ impl Engine {
                 client,
                 out,
             ),
-            Event::UniqueJobSettled { origin, result } => self.unique_job_settled(origin, result, out),
+            Event::UniqueJobSettled { origin, result } => {
+                let Engine { store, replicator, searches, features, .. } = self;
+                features.unique_job_settled(store, replicator, searches, (origin, result), out)
+            }
             Event::Offered(queue) => self.delivery.bring_together(&mut self.store, queue, out),
             Event::JobEnded(job) => self.features.end_waits.job_has_ended(&mut self.store, job, out),
             Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.store, job),
@@ -120,27 +121,6 @@ impl Engine {
                 purge::end_skipped(&mut self.store, &mut self.replicator, job, out)
             }
             Event::ScheduleChanged(name) => self.features.schedules.schedule_changed(&mut self.store, &name),
-        }
-    }
-
-    fn unique_job_settled(&mut self, origin: OnceAdded, result: Result<JobId, Refusal>, out: &mut Effects) {
-        match (origin, result) {
-            (OnceAdded::Replayed { task }, result) => self.features.replays.job_was_replayed(
-                &mut self.store,
-                &mut self.replicator,
-                &mut self.searches,
-                task,
-                result,
-                out,
-            ),
-            (OnceAdded::ScheduleRan { schedule, time }, Ok(job)) => {
-                self.features.schedules.schedule_ran(&mut self.store, &schedule, time, Some(job), out)
-            }
-            (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
-                self.features.schedules.schedule_failed(&schedule, why)
-            }
-            // Its client has the refusal.
-            (OnceAdded::EndJob { .. }, _) => {}
         }
     }
 

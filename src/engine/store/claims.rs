@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use super::Store;
-use super::job::SHORTEST_PATIENCE;
+use super::job::{Job, SHORTEST_PATIENCE};
 use super::lifecycle::due::{Due, next_awake};
 use super::phase::Phase;
 use crate::bus::Features;
@@ -139,6 +139,11 @@ impl Claims {
 }
 
 impl Store {
+    /// Whether the job is late for its queue because of a restart.
+    pub(crate) fn is_restored(&self, job: &Job) -> bool {
+        self.claims.noted > 0 && self.jobs.find(&job.id).is_some_and(|index| self.claims.is_restored(index))
+    }
+
     /// The timer of a queued job has fired. Claims the job if its replicas are about to ask for it, and sets the timer.
     pub(crate) fn claim_in_time(&mut self, index: JobIndex) {
         self.wake_in_time(index);

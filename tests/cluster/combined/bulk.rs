@@ -199,3 +199,54 @@ fn a_queue_is_not_reported_as_missing_while_a_node_does_not_answer() {
     net.run(Millis(100));
     assert_eq!(net.field_of(0, "QSTAT q GLOBAL", "silent").as_deref(), Some("1"));
 }
+
+#[test]
+fn a_job_that_can_never_fit_is_left_out_and_holds_up_no_other() {
+    each(["MOVE src dst", "REPLAY src INTO dst"], |command| {
+        let mut net = cluster(1);
+        net.must(0, "QCONF SET dst max-bytes 9 overflow drop-oldest");
+        net.must(0, "QCONF SET src keep 1h keep-body yes");
+        net.must(0, "ADDJOBS src 0 BODIES 0123456789 a b");
+        let (name, is_replay) =
+            (&command[..command.find(' ').expect("a name")], command.starts_with("REPLAY"));
+        if is_replay {
+            net.work_for(1, "src", "ACKJOB %");
+        }
+        net.must(0, command);
+        net.run(Millis(1000));
+        assert_eq!(net.bodies("dst"), ["a", "b"]);
+        assert_eq!(net.waiting("src").len(), usize::from(!is_replay));
+        assert_eq!(net.field_of(0, &format!("{name} src STATE"), "state").as_deref(), Some("partial"));
+    });
+}
+
+#[test]
+fn a_drain_stops_a_replay_that_makes_no_progress() {
+    let mut net = cluster(3);
+    net.must(0, "QCONF SET q keep 1h keep-body yes");
+    net.finish_job(0, "q", "x 0");
+    for command in ["PAUSE again in bcast", "REPLAY q INTO again", "CLUSTER LEAVING yes"] {
+        net.must(0, command);
+    }
+    net.run(Millis(15_000));
+    assert_eq!(net.field_of(0, "REPLAY q STATE", "state").as_deref(), Some("partial"));
+    assert_eq!(net.nodes[0].engine.job_count(), 0);
+}
+
+#[test]
+fn a_bulk_command_finds_the_jobs_of_a_node_that_has_just_restarted() {
+    let mut net = cluster(3);
+    add_jobs(&mut net, 2, "q", 5, "");
+    net.reboot(2);
+    assert_eq!(net.say(0, "CANCEL IN q STATE waiting"), ":5");
+}
+
+#[test]
+fn a_bulk_command_during_a_drain_is_partial() {
+    let mut net = cluster(3);
+    add_jobs(&mut net, 2, "q", 5, "");
+    net.must(2, "CLUSTER LEAVING yes");
+    assert_error(&net.say(0, "CANCEL IN q STATE waiting"), "PARTIAL");
+    net.run(Millis(2000));
+    assert_eq!(net.say(0, "CANCEL IN q STATE waiting"), ":0");
+}

@@ -10,6 +10,7 @@
 //! that follows from another one, by THEN or REPLAY, has an ID that derives from that job's: it is added once.
 
 pub(crate) mod asking;
+mod repeats;
 pub(crate) mod resolve;
 pub(crate) mod show;
 
@@ -36,8 +37,8 @@ use resolve::{answer_key, check_predecessor};
 pub(super) enum Wish {
     /// That a job has it.
     Add(Box<Addition>),
-    /// That this prepared job takes it.
-    Commit { job: JobId, replace: bool, client: Option<ClientId> },
+    /// That this prepared job takes it. A successor has been passed the key, whatever windows cover it.
+    Commit { job: JobId, replace: bool, is_successor: bool, client: Option<ClientId> },
     /// To see the job that has it.
     Show,
     /// That the job that has it ends.
@@ -229,6 +230,9 @@ impl Searches {
     ) {
         let AddUnique { mut job, unique } = request;
         let key = KeyMark::new(job.queue, &unique.key);
+        if let Some(id) = repeats::earlier_reply(store, key, &unique) {
+            return self.answer_known(store, replicator, client, id, &unique, out);
+        }
         let is_plain = !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none();
         let mut is_free = false;
         if is_plain && !self.by_key.contains_key(&key) {
@@ -286,7 +290,8 @@ impl Searches {
         let marked = extras.get(KEY).and_then(<[u8]>::split_first_chunk).filter(|_| !store.nodes.is_alone());
         let Some((mark, name)) = marked else { return false };
         let (key, name, queue) = (KeyMark(*mark), name.to_vec(), store.queues.name(job.queue).to_vec());
-        let wish = Wish::Commit { job: job.id, replace: extras.get(REPLACES).is_some(), client };
+        let (replace, is_successor) = (extras.get(REPLACES).is_some(), extras.get(REPEATABLE).is_some());
+        let wish = Wish::Commit { job: job.id, replace, is_successor, client };
         self.search(store, key, &queue, &name, Asker::new(None, wish));
         true
     }

@@ -1,6 +1,6 @@
 //! The end of a search for a key: the askers get the job that has it, or the first of them gets a new one.
 
-use super::{Addition, Asker, Known, Search, SearchStage, Searches, Wish, find_key, show};
+use super::{Addition, Asker, Known, Search, SearchStage, Searches, Wish, find_key, repeats, show};
 use crate::bus::KeyStage;
 use crate::engine::admission::add;
 use crate::engine::admission::admit::{self, Spec};
@@ -17,7 +17,7 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::key_index::mark_of;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{PREPARED, REPLACES};
+use crate::types::extras::{PREPARED, REPEATABLE, REPLACES};
 use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis, counted};
 
 impl Searches {
@@ -27,7 +27,7 @@ impl Searches {
         let addition = match search.askers.front().map(|asker| &asker.wish) {
             Some(Wish::Add(_)) if search.derived_id == Some(known.id) => return true,
             Some(Wish::Add(addition)) => addition,
-            Some(Wish::Commit { .. }) => return !known.is_prepared,
+            Some(Wish::Commit { is_successor, .. }) => return blocks_commit(known, *is_successor),
             Some(Wish::Show | Wish::Cancel) | None => return true,
         };
         let may_inherit = addition.predecessor().is_some() && !addition.unique.is_cause;
@@ -81,6 +81,9 @@ impl Searches {
                     // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
                     let may_roll_back = addition.is_prepared() && !known.is_prepared && !is_own;
                     let id = if may_roll_back { id.derive(Derivation::Question, b"") } else { id };
+                    if !is_own {
+                        repeats::remember_reply(store, key, &addition.unique, id, out);
+                    }
                     self.answer_known(store, replicator, client, id, &addition.unique, out)
                 }
                 Wish::Commit { job, client, .. } => {
@@ -329,6 +332,10 @@ pub(super) fn check_predecessor(store: &Store, addition: &Addition, is_new: bool
     if is_stale { Err(Refusal::Stale) } else { Ok(()) }
 }
 
+fn blocks_commit(known: Known, is_successor: bool) -> bool {
+    !(known.is_prepared || is_successor && known.stage == KeyStage::Over)
+}
+
 /// Whether this node holds the job, and it waits for its commit.
 pub(crate) fn is_prepared(store: &Store, id: &JobId) -> bool {
     let job = store.jobs.find(id).map(|index| &store.jobs[index]);
@@ -345,7 +352,7 @@ pub(crate) fn claim_key_here(
 ) -> bool {
     let extras = store.jobs.extras(&store.jobs[index]);
     let Some(key) = mark_of(extras) else { return true };
-    let other = find_key(store, key).filter(|known| !known.is_prepared);
+    let other = find_key(store, key).filter(|known| blocks_commit(*known, extras.get(REPEATABLE).is_some()));
     let Some(replaced) = extras.get(REPLACES) else { return other.is_none() };
     let replaced = match other {
         Some(Known { id, stage: KeyStage::Waits, .. }) => Some(id),

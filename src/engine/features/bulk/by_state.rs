@@ -47,11 +47,14 @@ enum Omission {
     Unreadable = 2,
     /// A cause that a later version knows.
     Other = 3,
+    /// Jobs on their way from this node are found by neither side.
+    Draining = 4,
 }
 
 impl Omission {
     fn from_number(number: u64) -> Omission {
-        let mut known = [Omission::Busy, Omission::Refused, Omission::Unreadable].into_iter();
+        let mut known =
+            [Omission::Busy, Omission::Refused, Omission::Unreadable, Omission::Draining].into_iter();
         known.find(|cause| *cause as u64 == number).unwrap_or(Omission::Other)
     }
 
@@ -60,6 +63,7 @@ impl Omission {
             Omission::Busy => "a node is busy with too many such commands",
             Omission::Refused => "a queue refuses dead letters: it is full, paused or short of memory",
             Omission::Unreadable => "a node could not read spilled bodies",
+            Omission::Draining => "a node is handing its jobs over",
             Omission::Other => "a node left jobs out",
         }
     }
@@ -164,12 +168,13 @@ impl BulkOperations {
         let asked_by = store.nodes.id(sender);
         store.rt.work_by(store.rt.now + PAUSE);
         let created_until = if search.dead { store.close_generation(b"*") } else { Ctime(u64::MAX) };
+        let is_draining = store.nodes.is_leaving() && store.jobs.len() as u64 > store.count_in(Phase::Ended);
         let task = Task {
             order,
             search: search.to_static(),
             scan: JobScan::START,
             created_until,
-            done: Tally::default(),
+            done: Tally { jobs: 0, omission: is_draining.then_some(Omission::Draining) },
             next_at: store.rt.now,
             asked_by,
             request,

@@ -12,10 +12,13 @@
 //! A MOVE is complete only if every other node has said that it has sent its jobs. It is partial if one is out of reach in the
 //! end, or if this node begins to leave: a leaving node must not fetch jobs.
 
+use std::collections::BTreeSet;
+
 use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
 use crate::bus::{Features, MAX_JOBS, Message};
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
+use crate::engine::admission::room;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, MoveJobs};
@@ -97,6 +100,8 @@ struct Task {
     is_running: bool,
     /// Whether it has ended although jobs may be left.
     is_partial: bool,
+    /// The jobs that stay because they are larger than the destination.
+    too_large: BTreeSet<JobId>,
     /// The nodes that have sent all their jobs.
     shipped: NodeSet,
     next_at: UnixMillis,
@@ -151,6 +156,7 @@ impl Moves {
                     refusal: None,
                     is_running: true,
                     is_partial: false,
+                    too_large: BTreeSet::new(),
                     shipped: NodeSet::EMPTY,
                     next_at: store.rt.now,
                     last_job_at: store.rt.now,
@@ -254,6 +260,10 @@ fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
             continue;
         }
         task.refusal = move_job(store, replicator, job, &to, out).err();
+        if task.refusal.take_if(|why| *why == room::NEVER_FITS).is_some() {
+            task.too_large.insert(store.jobs[job].id);
+            continue;
+        }
         if task.refusal.is_some() {
             return task.matches.iter_mut().for_each(|matches| matches.put_back(order));
         }
@@ -309,7 +319,8 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
             && store.jobs.member(index).is_some_and(|member| {
                 store.jobs.groups().before(member).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
             });
-        (job.ctime <= task.created_until && !is_early && !store.is_purged(job)).then(|| (index, to.to_vec()))
+        let stays = is_early || store.is_purged(job) || task.too_large.contains(&job.id);
+        (job.ctime <= task.created_until && !stays).then(|| (index, to.to_vec()))
     };
     if let Some(matches) = &mut task.matches {
         return std::iter::from_fn(|| matches.next(&store.jobs)).find_map(destination);
@@ -341,7 +352,8 @@ fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked =
             if task.matches.is_some() { answering.intersection(store.nodes.responsive()) } else { answering };
-        (task.is_running, task.is_partial) = (false, !asked.contains_all(store.nodes.members()));
+        task.is_partial = !asked.contains_all(store.nodes.members()) || !task.too_large.is_empty();
+        task.is_running = false;
         return;
     }
     task.next_at = store.rt.now + SEARCH_EVERY;

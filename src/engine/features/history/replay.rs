@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::read::{KeptRows, Page, Reader, Readings};
+use crate::engine::admission::room;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
@@ -31,6 +32,8 @@ const REPEATABLE: Millis = Millis(86_400_000);
 const MOST_TASKS: usize = 100;
 /// The request for a job names its task, and in so many low bits its lane.
 const LANE_BITS: u32 = 24;
+/// How long a drain waits for a replay that makes no progress.
+const DRAIN_TIMEOUT: Millis = Millis(10_000);
 
 /// All REPLAYs of this node, running or ended.
 #[derive(Debug, Default)]
@@ -72,9 +75,10 @@ struct Task {
     /// The jobs of the finished pages, and the most that any attempt at the present one has added.
     replayed: u64,
     replayed_of_page: u64,
+    progress_at: UnixMillis,
     /// Why the page at hand has to be repeated.
     waiting: Option<&'static str>,
-    /// Whether some page lacked the jobs of a failed node.
+    /// Whether some page lacked the jobs of a failed node, or jobs were left out.
     is_partial: bool,
 }
 
@@ -207,6 +211,7 @@ impl Replays {
             stage: Stage::ReadAt(store.rt.now),
             replayed: 0,
             replayed_of_page: 0,
+            progress_at: store.rt.now,
             waiting: None,
             is_partial: false,
         });
@@ -227,6 +232,13 @@ impl Replays {
         let due = |task: &Task| if let Stage::ReadAt(at) = task.stage { at } else { UnixMillis::NEVER };
         let next = self.tasks.iter_mut().min_by_key(|task| due(task));
         let Some(task) = next.filter(|task| due(task) <= store.rt.now) else { return };
+        if store.nodes.is_leaving()
+            && task.waiting.is_some()
+            && store.rt.now.since(task.progress_at) > DRAIN_TIMEOUT
+        {
+            (task.stage, task.is_partial) = (Stage::Ended, true);
+            return tracing::warn!(queue = %task.queue.escape_ascii(), "REPLAY stopped: this node is leaving");
+        }
         task.stage = Stage::Reading;
         // Each job for a topic becomes one for each binding.
         let bindings = store.queues.policies.binding_bytes(&task.into) / Binding::bytes_for(b"");
@@ -289,10 +301,13 @@ impl Replays {
         adding.added += u64::from(result.is_ok());
         let added = adding.added;
         let mut task = self.tasks.remove(at);
-        task.replayed_of_page = task.replayed_of_page.max(added);
+        if added > task.replayed_of_page {
+            (task.replayed_of_page, task.progress_at) = (added, store.rt.now);
+        }
+        task.is_partial |= result == Err(room::NEVER_FITS);
         match result {
-            Err(why) => task.waiting = Some(why.reason()),
-            Ok(_) => {
+            Err(why) if why != room::NEVER_FITS => task.waiting = Some(why.reason()),
+            _ => {
                 if let Some(job) = task.take_job((request & ((1 << LANE_BITS) - 1)) as usize) {
                     searches.add_unique(store, replicator, None, job, out);
                 }

@@ -26,6 +26,7 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::due::pause_left;
+use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
 use crate::types::extras::{ATTRIBUTES, ENDED_AT, ENDED_IN, Pairs, RESULT};
 use crate::types::{
@@ -355,10 +356,16 @@ pub(crate) fn sift(store: &Store, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime>
     if sieve.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
         return None;
     }
-    let part = part_of(store, job, sieve.reachable);
-    let is_found = sieve.states.admits(job.state(), part)
+    // After a restart, a job that was queued here returns to its queue within seconds.
+    let is_restored = job.phase == Phase::Standby && store.is_restored(job);
+    let (state, part) = if is_restored {
+        (JobState::Queued, None)
+    } else {
+        (job.state(), part_of(store, job, sieve.reachable))
+    };
+    let is_found = sieve.states.admits(state, part)
         && sieve.is_kind(dead_letter_source(store.jobs.extras(job)))
-        && is_told_here(store, job, part, sieve.reachable)
+        && (is_restored || is_told_here(store, job, part, sieve.reachable))
         && has_text(store, job, sieve.text, sieve.reads);
     is_found.then(|| time_of(job, part, store.rt.now))
 }

@@ -1,0 +1,42 @@
+//! A THEN that finds its key taken adds no job by which a repetition could be recognized. All nodes remember its reply instead.
+
+use crate::bus::Extension;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::request::{OnceAdded, Unique};
+use crate::engine::store::Store;
+use crate::types::extras::REPLACES;
+use crate::types::limits::THEN_REPEATABLE;
+use crate::types::{Derivation, Extras, JobId, KeyMark};
+
+/// The ID of the record. No job has it.
+fn record_id(key: KeyMark, unique: &Unique) -> Option<JobId> {
+    match unique.once_added {
+        Some(OnceAdded::EndJob { id, .. }) if !unique.is_cause => {
+            Some(id.derive(Derivation::Question, &key.0))
+        }
+        _ => None,
+    }
+}
+
+/// The job that the same THEN was answered with before.
+pub(super) fn earlier_reply(store: &Store, key: KeyMark, unique: &Unique) -> Option<JobId> {
+    JobId::parse(store.outcomes.get(&record_id(key, unique)?)?.extras.get(REPLACES)?).ok()
+}
+
+pub(super) fn remember_reply(
+    store: &mut Store,
+    key: KeyMark,
+    unique: &Unique,
+    job: JobId,
+    out: &mut Effects,
+) {
+    let Some(id) = record_id(key, unique) else { return };
+    let extras = Extras::NONE.with(REPLACES, &job.text());
+    store.put_outcome(id, store.rt.now + THEN_REPEATABLE, extras.clone());
+    store.send_extension(
+        store.nodes.members(),
+        id,
+        &Extension::Outcome { left: THEN_REPEATABLE, extras },
+        out,
+    );
+}
