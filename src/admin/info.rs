@@ -50,6 +50,8 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) memory_parts: Option<MemoryParts>,
     /// The bodies on disk, if known.
     pub(crate) spill: Option<SpillFacts>,
+    /// How many seeds a new node has yet to meet, if known.
+    pub(crate) unmet_seeds: Option<u16>,
 }
 
 /// Schedules and unique jobs: what has a name of its own.
@@ -490,6 +492,7 @@ fn cluster(source: &InfoSource<'_>, page: &mut Page) {
     page.field("cluster_jobs_went", cluster.jobs_went);
     page.field("cluster_matching_sent", cluster.matching_sent);
     bus.traffic.fields().for_each(|(name, total)| page.field(&name, total));
+    source.unmet_seeds.iter().for_each(|seeds| page.field("cluster_unmet_seeds", seeds));
 }
 
 fn command_stats(source: &InfoSource<'_>, page: &mut Page) {

@@ -112,6 +112,7 @@ fn partial(jobs: u64, cause: PartialCause) -> Cow<'static, [u8]> {
         PartialCause::Busy => "a node is busy with too many such commands",
         PartialCause::Refused => "a queue refuses dead letters: it is full, paused or short of memory",
         PartialCause::Unreadable => "a node could not read spilled bodies",
+        PartialCause::Draining => "a node is handing its jobs over",
         PartialCause::Other => "a node left jobs out",
     };
     owned(format!("PARTIAL {} handled, but {cause}; repeat the command later", counted(jobs, "job", "jobs")))

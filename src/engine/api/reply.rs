@@ -438,6 +438,8 @@ pub enum PartialCause {
     Refused,
     /// A node could not read spilled bodies.
     Unreadable,
+    /// A node is handing its jobs over.
+    Draining,
     /// A cause that a later version knows.
     Other,
 }

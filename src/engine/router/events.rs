@@ -4,7 +4,6 @@
 use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::OnceAdded;
 use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
 use crate::engine::features::bulk::purge;
 use crate::engine::features::history::read;
@@ -104,24 +103,17 @@ impl Engine {
                 self.searches.key_has_job(&mut self.store, &mut self.replicator, key, job, out)
             }
             Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.store, key, why, out),
-            Event::UniqueJobSettled { origin, result } => match (origin, result) {
-                (OnceAdded::Replayed { task }, result) => self.features.replays.job_was_replayed(
-                    &mut self.store,
-                    &mut self.replicator,
-                    &mut self.searches,
-                    task,
-                    result,
-                    out,
-                ),
-                (OnceAdded::ScheduleRan { schedule, time }, Ok(job)) => {
-                    self.features.schedules.schedule_ran(&mut self.store, &schedule, time, Some(job), out)
-                }
-                (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
-                    self.features.schedules.schedule_failed(&schedule, why)
-                }
-                // Its client has the refusal.
-                (OnceAdded::EndJob { .. }, _) => {}
-            },
+            Event::KeyClaimed { job, client, holder } => self.features.commits.key_claimed(
+                &mut self.store,
+                &mut self.replicator,
+                (job, holder),
+                client,
+                out,
+            ),
+            Event::UniqueJobSettled { origin, result } => {
+                let Engine { store, replicator, searches, features, .. } = self;
+                features.unique_job_settled(store, replicator, searches, (origin, result), out)
+            }
             Event::Offered(queue) => self.delivery.bring_together(&mut self.store, queue, out),
             Event::JobEnded(job) => self.features.end_waits.job_has_ended(&mut self.store, job, out),
             Event::JobIsOpen(job) => self.features.end_waits.job_is_open(&mut self.store, job),
@@ -154,7 +146,8 @@ impl Engine {
                 self.replicator.producer_gone(&mut self.store, what, out)
             }
             Some(WaitsFor::Outcomes) => self.features.end_waits.drop_wait(&mut self.store, client),
-            Some(WaitsFor::Key | WaitsFor::Nodes) | None => {}
+            Some(WaitsFor::Key) => self.features.commits.forget_client(client),
+            Some(WaitsFor::Nodes) | None => {}
         }
     }
 

@@ -13,7 +13,7 @@ use crate::engine::features::history::read;
 use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
-use crate::engine::features::{fencing, prepared};
+use crate::engine::features::{commits, fencing};
 use crate::engine::internal::Engine;
 use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer, unreadable};
@@ -193,7 +193,7 @@ impl Engine {
                 self.features.shipments.need_matches(&mut self.store, sender, &queue, &filter)
             }
             Message::Commit { jobs } => {
-                prepared::commit_message(&mut self.store, &mut self.replicator, &jobs, out)
+                commits::commit_message(&mut self.store, &mut self.replicator, &mut self.searches, &jobs, out)
             }
             _ => self.coordination_message(sender, message, out),
         }

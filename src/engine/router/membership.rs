@@ -123,6 +123,12 @@ impl Engine {
         self.store.rt.is_joining
     }
 
+    /// How many seeds a new node has yet to meet, as long as that leaves it with too few nodes for the default number of replicas.
+    pub(crate) fn unmet_seeds(&self) -> u16 {
+        let nodes = &self.store.nodes;
+        if u64::from(nodes.default_replicate()) > nodes.size() { nodes.unmet_seeds() } else { 0 }
+    }
+
     /// Whether this node is new and has met none of its seeds, so that it refuses jobs with the default number of replicas.
     pub(crate) fn lacks_seeds(&self) -> bool {
         self.is_alone()

@@ -164,8 +164,7 @@ impl Engine {
 
     /// Whether other members are missing, or there are none: it is of use to look for them where `cluster-seeds` says.
     pub fn looks_for_nodes(&self) -> bool {
-        let nodes = &self.store.nodes;
-        nodes.is_alone() || nodes.misses_members() || u64::from(nodes.default_replicate()) > nodes.size()
+        self.store.nodes.is_alone() || self.store.nodes.misses_members() || self.unmet_seeds() > 0
     }
 
     /// This node's identity.
@@ -233,7 +232,10 @@ impl Engine {
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),
-            Request::Enqueue { ids } => worker::enqueue_jobs(&mut self.store, &mut self.replicator, ids, out),
+            Request::Enqueue { ids } => {
+                let Engine { store, replicator, searches, features, .. } = self;
+                return features.commits.enqueue(store, replicator, searches, client, ids, out);
+            }
             Request::Nack { ids, failure } => {
                 retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, out)
             }

@@ -91,6 +91,7 @@ impl Server {
             commands: self.operator.stats.used(&names),
             memory_parts: Some(self.engine.memory_parts()),
             spill: Some(self.spill_facts()),
+            unmet_seeds: Some(self.engine.unmet_seeds()),
         }
     }
 
