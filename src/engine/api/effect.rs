@@ -314,6 +314,7 @@ impl Effects {
     }
 
     /// Whether there is nothing to do.
+    #[cfg_attr(not(feature = "internals"), allow(dead_code, reason = "only tests ask"))]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
