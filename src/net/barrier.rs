@@ -10,6 +10,11 @@ impl Server {
         engine::is_starting(&self.engine) && self.aof.load.is_none()
     }
 
+    /// Whether logins are checked before the peers have told of changed users.
+    pub(super) fn awaits_users(&self) -> bool {
+        self.aof.load.is_some() && self.bus.is_closed() && !self.engine.is_alone()
+    }
+
     /// Lets the clients go on when the barrier has opened.
     pub(super) fn follow_barrier(&mut self) {
         let is_starting = self.is_starting();
@@ -18,6 +23,9 @@ impl Server {
         }
         self.http.iter().for_each(|http| http.hold_requests(is_starting));
         if !is_starting {
+            for slot in self.clients.slots() {
+                self.clients.acting(slot).about.is_login_provisional = false;
+            }
             self.resume_held_clients();
         }
     }

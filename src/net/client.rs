@@ -78,6 +78,8 @@ pub(crate) struct About {
     pub(crate) lib_ver: Vec<u8>,
     /// Who has logged in.
     pub(crate) user: Option<Arc<User>>,
+    /// The login came while the AOF was loading, so it was checked against users that may be out of date.
+    pub(crate) is_login_provisional: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(crate) fetched_queues: Vec<Vec<u8>>,
     pub(crate) transaction: Option<Transaction>,

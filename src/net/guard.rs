@@ -135,6 +135,9 @@ impl Server {
 
     /// Refuses a wrong password, after a while.
     pub(super) fn refuse_password(&mut self, slot: u32, text: &'static str) {
+        if self.awaits_users() {
+            return self.refuse_slowly(slot, "LOADING Disque is loading the dataset in memory");
+        }
         self.refuse_slowly(slot, text);
         let client = self.clients.acting(slot);
         if let Some(unsaid) = self.guard.log.due(Said::WrongPassword, self.now) {

@@ -226,7 +226,10 @@ impl Server {
                 now.is_none_or(|now| !now.has_kept_rights_of(earlier.as_ref().unwrap_or(earlier_default)));
             let holds_commands = client.about.transaction.is_some() || !client.about.executing.is_empty();
             let is_midway = client.blocked || client.is_monitor || holds_commands;
-            let is_gone = earlier.is_some() && now.is_none();
+            let is_outdated = |earlier| now.is_some_and(|now| !Arc::ptr_eq(now, earlier));
+            let is_gone = earlier.as_ref().is_some_and(|earlier| {
+                now.is_none() || client.about.is_login_provisional && is_outdated(earlier)
+            });
             client.about.user = earlier.and(now.cloned());
             client.authenticated = client.about.user.as_ref().is_some_and(|user| user.is_unrestricted());
             if is_gone || (has_lost && is_midway) {

@@ -1,12 +1,13 @@
 //! Users in a cluster of real servers: who hears of them, what outlives a restart, and jobs that lie on other nodes.
 
 use std::os::unix::fs::MetadataExt as _;
+use std::process::Command;
 
 use disque::resp::Value;
 
 use crate::acl::{all_text, is_denied, log_in};
-use crate::support::{Connection, Scratch, Server, free_port};
-use crate::tools::{freeze, info_number, launch, text, wait_until, words};
+use crate::support::{Connection, Scratch, Server, free_port, request};
+use crate::tools::{PROGRAM, freeze, info_number, launch, text, wait_until, words};
 
 const CLOSED: &str = "--cluster-secret 0123456789abcdef";
 
@@ -170,4 +171,46 @@ fn a_restarted_node_serves_nobody_before_it_knows_what_it_has_missed() {
     assert_eq!(worker.reply(), Value::NullArray);
     let response = String::from_utf8_lossy(&browser.rest()).into_owned();
     assert_eq!(response.split(' ').nth(1), Some("403"), "{response}");
+}
+
+#[test]
+fn a_login_during_loading_does_not_outlast_a_password_that_has_changed() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let args = format!("{CLOSED} --appendonly yes");
+    let (first, mut second) = (node(&dirs[0], CLOSED), node(&dirs[1], &args));
+    join(&first, &second);
+    ok(&first, "ACL SETUSER ann on >old ~* +@all");
+    ok(&first, "ACL SETUSER bob on >same ~* +@all");
+    wait_for_users(&second, "ann bob default");
+    let (mut client, body) = (second.connect(), "x".repeat(1000));
+    let many = request(&["ADDJOB", "q", &body, "0", "REPLICATE", "1"]).repeat(100);
+    for _ in 0..500 {
+        client.send_raw(&many);
+        (0..100).for_each(|_| drop(client.reply()));
+    }
+    client.send(&["SHUTDOWN"]);
+    assert_eq!(second.wait(), Some(0));
+    ok(&first, "ACL SETUSER ann resetpass >new");
+    // The server writes its pid file after it listens and before it loads. A FIFO holds it there until the requests are sent.
+    let (port, pidfile) = (free_port(), dirs[1].path().join("pid"));
+    assert!(Command::new("mkfifo").arg(&pidfile).status().expect("mkfifo runs").success());
+    let child = Command::new(PROGRAM)
+        .args(words(&format!("--port {port} --bind 127.0.0.1 {args} --logfile log --pidfile pid")))
+        .current_dir(dirs[1].path())
+        .spawn()
+        .expect("the server program was built");
+    let _second = Server { port, child, dir: Scratch::new() };
+    wait_until("it listens", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
+    let [mut old, mut new, mut same] =
+        [["ann", "old"], ["ann", "new"], ["bob", "same"]].map(|[user, password]| {
+            let mut client = Connection::open(port);
+            client.send(&["AUTH", user, password]);
+            client
+        });
+    let _reader = std::fs::File::options().read(true).write(true).open(&pidfile).expect("it is there");
+    assert_eq!((old.reply(), same.reply()), (Value::ok(), Value::ok()));
+    assert!(matches!(new.reply(), Value::Error(text) if text.starts_with(b"LOADING")));
+    wait_until("the new password holds", || new.run("AUTH ann new") == Value::ok());
+    assert_eq!(old.rest(), b"");
+    assert_eq!(same.run("QLEN q"), Value::Int(50_000));
 }

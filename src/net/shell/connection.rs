@@ -56,7 +56,9 @@ impl Server {
     }
 
     fn log_in(&mut self, slot: u32, verified: Verified) {
+        let is_provisional = self.awaits_users();
         let client = self.clients.acting(slot);
+        client.about.is_login_provisional = is_provisional;
         match verified {
             // Nothing was proved: a password that is set later must still be given.
             Verified::Anybody => (client.authenticated, client.about.user) = (false, None),
