@@ -39,6 +39,7 @@ pub(super) fn once(
 ) -> io::Result<Exit> {
     let (mut exit, mut docs) = (Exit::Success, None);
     let mut sent = 0;
+    prompt::warn_of_misplaced_option(command);
     while repeat.times.is_none_or(|times| sent < times) {
         if sent > 0 && !repeat.pause.is_zero() {
             std::thread::sleep(repeat.pause);
@@ -77,6 +78,7 @@ pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) 
                 continue;
             }
         };
+        prompt::warn_of_misplaced_option(&command);
         match ask(session, &mut docs, printer, &command)? {
             Outcome::Answered => {}
             Outcome::Refused(text, advice) => {

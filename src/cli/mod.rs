@@ -65,6 +65,10 @@ fn start(options: Options) -> io::Result<Exit> {
     if let Some(document) = options.generate {
         return options::generate(document).map(|()| Exit::Success);
     }
+    let wants_help = options.command.first().is_some_and(|word| word.eq_ignore_ascii_case("help"));
+    if wants_help && options.command.len() == 1 {
+        return options::print_help().map(|()| Exit::Success);
+    }
     let env_password = std::env::var_os("DISQUE_PASSWORD").filter(|password| !password.is_empty());
     let target = match options.target(env_password) {
         Ok(target) => target,
@@ -107,6 +111,11 @@ fn start(options: Options) -> io::Result<Exit> {
     }
     let repeat = options.repeat();
     let mut command: Vec<_> = options.command.into_iter().map(OsString::into_vec).collect();
+    if wants_help {
+        return printer
+            .text(prompt::help_on(&mut session, &command[1..], colour).as_bytes())
+            .map(|()| Exit::Success);
+    }
     if options.last_from_stdin {
         let mut last = Vec::new();
         io::stdin().lock().read_to_end(&mut last)?;

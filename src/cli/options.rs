@@ -24,6 +24,7 @@ const SHORTEST_LOOK: Duration = Duration::from_millis(50);
 
 const AFTER_HELP: &str = "\
 Without a command, disque reads commands: at a prompt if standard input is a terminal, else one per line.
+\"disque help COMMAND\" describes a command.
 
 In JSON, a string that is not UTF-8 is {\"base64\": \"...\"} and an error is {\"error\": \"...\"}.
 
@@ -41,7 +42,7 @@ default ~/.disque_history, empty for none), NO_COLOR, FAKETTY (terminal formatti
 #[command(group = ArgGroup::new("repeats").args(["command", "stat", "latency", "watch"]).multiple(true))]
 #[command(group = ArgGroup::new("pauses").args(["repeat", "stat", "top", "latency", "watch"]).multiple(true))]
 pub(super) struct Options {
-    /// Server to connect to [default: 127.0.0.1]
+    /// Server to connect to, or HOST:PORT [default: 127.0.0.1]
     #[arg(short = 'h', long, value_name = "HOST")]
     host: Option<String>,
 
@@ -185,10 +186,7 @@ impl Options {
         let (address, of_url) = match (&self.socket, &self.url) {
             (Some(path), _) => (Address::Unix(path.clone()), None),
             (None, Some(url)) => (url.address.clone(), url.credentials.clone()),
-            (None, None) => {
-                let host = self.host.clone().unwrap_or_else(|| "127.0.0.1".to_string());
-                (Address::Tcp { host, port: self.port.unwrap_or(DEFAULT_PORT) }, None)
-            }
+            (None, None) => (self.tcp_address()?, None),
         };
         let (url_user, url_password) =
             of_url.map_or((None, None), |of_url| (of_url.user, Some(of_url.password)));
@@ -206,6 +204,22 @@ impl Options {
             _ => Protocol::Best,
         };
         Ok(Target { address, credentials, protocol, tls: self.trust(), timeout: self.timeout })
+    }
+
+    fn tcp_address(&self) -> Result<Address, &'static str> {
+        let host = self.host.as_deref().unwrap_or("127.0.0.1");
+        let (host, port) = match split_port(host) {
+            _ if host.contains("://") => return Err("-h takes a host; give a URL with -u"),
+            None => (host, self.port.unwrap_or(DEFAULT_PORT)),
+            Some(_) if self.port.is_some() => {
+                return Err("give the port either with -h HOST:PORT or with -p");
+            }
+            Some((host, port)) => {
+                let port = port.parse().ok().filter(|port| *port > 0);
+                (host, port.ok_or("the port in -h HOST:PORT must be a number from 1 to 65535")?)
+            }
+        };
+        Ok(Address::Tcp { host: host.to_owned(), port })
     }
 
     /// Whom to trust and whom to be, if the connection is to be encrypted.
@@ -265,6 +279,14 @@ impl Options {
             Some(times) => u64::try_from(times).ok(),
         };
         Repeat { times, pause: self.interval.unwrap_or_default() }
+    }
+}
+
+/// The parts of `host:port` or `[IPv6]:port`; `None` for a host alone.
+pub(super) fn split_port(text: &str) -> Option<(&str, &str)> {
+    match text.strip_prefix('[') {
+        Some(rest) => rest.split_once("]:"),
+        None => text.split_once(':').filter(|(_, port)| !port.contains(':')),
     }
 }
 

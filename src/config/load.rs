@@ -278,7 +278,22 @@ impl<'a, 'r> Loader<'a, 'r> {
             let (name, reason) = (Setting::Hz.name(), "timers fire exactly when they are due");
             loaded.warnings.push(Warning::NoEffect { name, reason });
         }
+        loaded.warnings.extend(Setting::ALL.iter().filter_map(|setting| config.lacks_http_port(*setting)));
         Ok(loaded)
+    }
+}
+
+impl Configuration {
+    /// The warning for a parameter that is turned on, and needs `http-port`.
+    pub(crate) fn lacks_http_port(&self, setting: Setting) -> Option<Warning> {
+        let is_on = match setting {
+            Setting::HttpPage => self.http_page,
+            Setting::HttpCommands => self.http_commands,
+            Setting::TlsHttp => self.tls_http,
+            _ => false,
+        };
+        let reason = "http-port is not set; add http-port 8711";
+        (is_on && self.http_port == 0).then(|| Warning::NoEffect { name: setting.name(), reason })
     }
 }
 

@@ -152,6 +152,15 @@ mod lines {
     }
 
     #[test]
+    fn http_features_without_a_port_warn() {
+        let warnings =
+            |text| load_text(text).unwrap().warnings.iter().map(Warning::to_string).collect::<Vec<_>>();
+        let warning = |name| format!("{name} has no effect: http-port is not set; add http-port 8711");
+        assert_eq!(warnings("http-page yes\nhttp-commands yes"), ["http-page", "http-commands"].map(warning));
+        assert_eq!(warnings("http-page yes\nhttp-port 8711"), [""; 0]);
+    }
+
+    #[test]
     fn directives_without_effect_warn_once_each() {
         let text = "databases 16\nmaxmemory-samples 5\nactiverehashing yes\nDATABASES 16\nhz 100\n\
             syslog-ident disque\nsyslog-facility local0\nmaxmemory 1000000";

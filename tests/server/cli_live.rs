@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::support::Server;
 use disque::resp::Value;
@@ -235,23 +236,24 @@ fn info_and_check_print_json() {
 }
 
 /// A terminal of its own, in tmux; ended when dropped.
-struct Tmux(String);
+pub struct Tmux(String);
 
 impl Tmux {
     /// `None` where there is no tmux.
-    fn start(command: &str) -> Option<Tmux> {
-        let socket = format!("disque-test-{}", std::process::id());
+    pub fn start(command: &str) -> Option<Tmux> {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let socket = format!("disque-test-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let run = Command::new("tmux")
             .args(["-L", &socket, "-f", "/dev/null", "new-session", "-d", "-x", "140", "-y", "30", command])
             .output();
         run.is_ok_and(|run| run.status.success()).then_some(Tmux(socket))
     }
 
-    fn run(&self, args: &[&str]) -> Output {
+    pub fn run(&self, args: &[&str]) -> Output {
         Command::new("tmux").args(["-L", &self.0]).args(args).output().expect("it was run before")
     }
 
-    fn shows(&self, what: &str, holds: impl Fn(&str) -> bool) {
+    pub fn shows(&self, what: &str, holds: impl Fn(&str) -> bool) {
         let until = std::time::Instant::now() + crate::support::PATIENCE;
         loop {
             let screen = text(&self.run(&["capture-pane", "-p"]).stdout);

@@ -30,6 +30,7 @@ mod check_aof;
 mod cli;
 mod cli_cluster;
 mod cli_live;
+mod cli_prompt;
 mod cli_trouble;
 mod client;
 mod client_methods;

@@ -26,6 +26,7 @@ use rustyline::{ColorMode, CompletionType, Config, Context, Editor};
 use super::Exit;
 use super::format::Colour;
 use super::interrupt::Interrupts;
+use super::options::split_port;
 use super::output::{Printer, is, streams};
 use crate::client::connection::{Address, DEFAULT_PORT, Lost};
 use crate::client::session::{Credentials, Session};
@@ -74,6 +75,8 @@ struct Prompt {
     asked_for_docs: bool,
     /// Between MULTI and EXEC. What is queued is lost with the connection.
     in_transaction: bool,
+    /// Ctrl-C has ended the last command.
+    was_interrupted: bool,
 }
 
 impl Prompt {
@@ -103,6 +106,7 @@ impl Prompt {
             interrupts,
             asked_for_docs: false,
             in_transaction: false,
+            was_interrupted: false,
         })
     }
 
@@ -112,8 +116,8 @@ impl Prompt {
             let queues = Queues::of(&self.session);
             self.editor.helper_mut().expect("set when the editor was made").queues = RefCell::new(queues);
             match self.editor.readline(&self.label()) {
-                Ok(line) => {
-                    if self.line(&line)? == Flow::Leave {
+                Ok(text) => {
+                    if self.lines(&text)? == Flow::Leave {
                         return Ok(());
                     }
                 }
@@ -132,6 +136,24 @@ impl Prompt {
             Address::Unix(path) => format!("disque {}{transaction}> ", path.display()),
             tcp => format!("{tcp}{transaction}> "),
         }
+    }
+
+    /// Runs what was typed or pasted, line by line until Ctrl-C. A quoted argument may span lines.
+    fn lines(&mut self, text: &str) -> io::Result<Flow> {
+        let (mut command, mut lines) = (String::new(), text.split_inclusive('\n').peekable());
+        while let Some(line) = lines.next() {
+            command.push_str(line);
+            if lines.peek().is_some() && split_quoted(command.as_bytes()).is_err() {
+                continue;
+            }
+            if self.line(std::mem::take(&mut command).trim_end_matches('\n'))? == Flow::Leave {
+                return Ok(Flow::Leave);
+            }
+            if std::mem::take(&mut self.was_interrupted) {
+                break;
+            }
+        }
+        Ok(Flow::On)
     }
 
     fn line(&mut self, line: &str) -> io::Result<Flow> {
@@ -182,9 +204,12 @@ impl Prompt {
             eprintln!("The number of repetitions is too large");
             return Ok(());
         };
+        warn_of_misplaced_option(command);
         self.interrupts.take();
         for _ in 0..times {
-            if self.command(command)? == Repetition::Over || self.interrupts.take() {
+            let repetition = self.command(command)?;
+            self.was_interrupted |= self.interrupts.take();
+            if repetition == Repetition::Over || self.was_interrupted {
                 break;
             }
         }
@@ -289,6 +314,7 @@ impl Prompt {
         if !self.interrupts.take() {
             return Ok(false);
         }
+        self.was_interrupted = true;
         self.printer.text(b"\n")?;
         self.connect();
         Ok(true)
@@ -296,6 +322,10 @@ impl Prompt {
 
     fn connect_elsewhere(&mut self, place: &[Vec<u8>]) {
         let texts: Vec<_> = place.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+        let texts = match texts.first().and_then(|place| split_port(place)) {
+            Some((host, port)) if texts.len() == 1 => vec![host.to_owned(), port.to_owned()],
+            _ => texts,
+        };
         let (host, port) = match &*texts {
             [host] => (host, Some(DEFAULT_PORT)),
             [host, port] => (host, port.parse().ok().filter(|port| *port > 0)),
@@ -356,6 +386,26 @@ pub(super) fn advice(
     reply: &Reply,
 ) -> Option<String> {
     is_misunderstood(reply).then(|| hint::advice(docs.get_or_insert_with(|| Docs::load(session)), command))?
+}
+
+/// The text of `help TOPIC`, for the command line.
+pub(super) fn help_on(session: &mut Session, topic: &[Vec<u8>], colour: Colour) -> String {
+    help::help(&Docs::load(session), topic, colour)
+}
+
+/// GETJOB takes an option after FROM for a queue, and then may wait for ever.
+pub(super) fn warn_of_misplaced_option(command: &[Vec<u8>]) {
+    const OPTIONS: [&str; 7] =
+        ["NOHANG", "TIMEOUT", "COUNT", "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "LEASE"];
+    if !is(command, "getjob") {
+        return;
+    }
+    let mut queues = command.iter().skip_while(|word| !word.eq_ignore_ascii_case(b"from")).skip(2);
+    let option_named =
+        |word: &Vec<u8>| OPTIONS.into_iter().find(|option| word.eq_ignore_ascii_case(option.as_bytes()));
+    if let Some(option) = queues.find_map(option_named) {
+        eprintln!("Note: after FROM, {option} is the name of a queue. Options must come before FROM.");
+    }
 }
 
 /// Whether the server could not read the command; it does not say where it stumbled.

@@ -93,6 +93,9 @@ impl Server {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }
         self.configure_http();
+        if let Some(warning) = self.config.lacks_http_port(parameter) {
+            tracing::warn!("{warning}");
+        }
         if parameter == Setting::RequirePass && self.operator.has_users {
             self.rights_changed(&self.users.default_user().clone());
         }
