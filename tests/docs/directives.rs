@@ -44,11 +44,9 @@ fn every_start_of_the_server_that_is_shown_would_be_accepted() {
     };
     let mut files = pages::all();
     files.push("utils/packaging/systemd/disque.service".to_owned());
-    files.push("utils/packaging/docker/Dockerfile".to_owned());
     for name in &files {
         let text = pages::read(name);
-        let lines = text.lines().filter(|line| !line.starts_with("COPY"));
-        lines.filter_map(directives).for_each(|words| check(name, &words));
+        text.lines().filter_map(directives).for_each(|words| check(name, &words));
     }
     for name in ["utils/packaging/docker/compose.yaml", "utils/packaging/kubernetes/disque.yaml"] {
         check(name, &listed(&pages::read(name)));

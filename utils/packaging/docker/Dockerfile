@@ -17,6 +17,8 @@ RUN useradd --system --uid 10001 --home-dir /var/lib/disque --create-home disque
 COPY --from=build /source/target/release/disque-server /source/target/release/disque \
     /source/target/release/disque-check-aof /usr/local/bin/
 COPY utils/packaging/docker/healthcheck /usr/local/bin/disque-healthcheck
+COPY utils/packaging/docker/entrypoint /usr/local/bin/disque-entrypoint
+COPY utils/packaging/docker/rejoin /usr/local/bin/disque-rejoin
 USER 10001
 WORKDIR /var/lib/disque
 VOLUME /var/lib/disque
@@ -24,5 +26,4 @@ VOLUME /var/lib/disque
 EXPOSE 7711 17711
 # /dev/shm is writable in a read-only container too.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=30s CMD ["sh", "/usr/local/bin/disque-healthcheck", "/dev/shm/disque.sock"]
-# Clients always come from outside the container, so protected mode is off. Set a password before you publish the port.
-ENTRYPOINT ["disque-server", "--dir", "/var/lib/disque", "--protected-mode", "no", "--unixsocket", "/dev/shm/disque.sock", "--unixsocketperm", "700"]
+ENTRYPOINT ["sh", "/usr/local/bin/disque-entrypoint"]

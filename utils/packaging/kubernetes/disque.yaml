@@ -15,6 +15,7 @@ data:
     appendonly yes
     appendfsync everysec
     maxmemory 1gb
+    http-page yes
 ---
 apiVersion: v1
 kind: Service
@@ -29,6 +30,8 @@ spec:
   ports:
     - { name: clients, port: 7711 }
     - { name: nodes, port: 17711 }
+    # Prometheus scrapes each pod's /metrics here.
+    - { name: http, port: 8711 }
 ---
 apiVersion: v1
 kind: Service
@@ -36,10 +39,11 @@ metadata:
   name: disque-clients
   labels: { app: disque }
 spec:
-  # Any node that is ready, for programs that do not follow HELLO.
+  # Any node that is ready, for programs that do not follow HELLO, and for the dashboard.
   selector: { app: disque }
   ports:
     - { name: clients, port: 7711 }
+    - { name: http, port: 8711 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -94,11 +98,13 @@ spec:
             - disque-0.disque:7711
             - disque-1.disque:7711
             - disque-2.disque:7711
-            # For the probes, and for Prometheus. All but /health asks for the password.
+            # For the probes, Prometheus and the dashboard. All but /health asks for the password.
             - --http-port
             - "8711"
             - --http-bind
             - $(POD_IP)
+            # kubectl port-forward connects to loopback.
+            - 127.0.0.1
           env:
             - name: POD_IP
               valueFrom:
@@ -117,8 +123,8 @@ spec:
             - { name: clients, containerPort: 7711 }
             - { name: nodes, containerPort: 17711 }
             - { name: http, containerPort: 8711 }
-          # Not ready while it loads, while its disk cannot be written, and when it leaves the cluster. A full node stays ready,
-          # because workers must reach it to drain it. With tls-http, add "scheme: HTTPS" to both probes.
+          # Not ready while it loads, while its disk cannot be written, and when it leaves the cluster. A node that is full or
+          # cut off stays ready, because workers must reach it. With tls-http, add "scheme: HTTPS" to both probes.
           readinessProbe:
             httpGet: { path: "/health/ready?exclude=memory", port: http }
             periodSeconds: 5
@@ -129,6 +135,10 @@ spec:
             timeoutSeconds: 3
             periodSeconds: 10
             failureThreshold: 6
+          # After scaling down and up again, the volume holds a node that has left the cluster.
+          lifecycle:
+            postStart:
+              exec: { command: [sh, /usr/local/bin/disque-rejoin, disque-clients] }
           resources:
             requests: { cpu: 500m, memory: 1536Mi }
             limits: { memory: 1536Mi }
