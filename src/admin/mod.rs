@@ -32,11 +32,11 @@ pub use info::{
 };
 pub use info_fields::info_manual;
 pub use latency::{Latency, LatencyEvent};
-pub(crate) use metrics::dead_letter_queue_metrics;
 pub use metrics::{
     HttpFacts, Metric, MetricKind, NodeCounts, ProcessFacts, QueueMetrics, is_fit_for_label, metrics,
     metrics_table, process_metrics, queue_metrics,
 };
+pub(crate) use metrics::{dead_letter_queue_metrics, duration_metrics};
 pub use monitor::trace_line;
 pub use redact::{REDACTED, redacted};
 pub use slowlog::{KeptArgs, Slowlog};

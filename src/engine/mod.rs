@@ -24,6 +24,7 @@ mod features;
 #[cfg(test)]
 #[path = "tests/many_queues_tests.rs"]
 mod many_queues_tests;
+mod monitoring;
 mod replication;
 #[cfg(test)]
 #[path = "tests/restore_tests.rs"]

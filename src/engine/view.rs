@@ -9,6 +9,7 @@ use crate::engine::api::request::Request;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::{qconf, schedules};
 use crate::engine::internal::Engine;
+use crate::engine::monitoring::Monitoring;
 use crate::engine::runtime::effort::Effort;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::segments::{Segments, SegmentsMut};
@@ -140,9 +141,15 @@ impl Engine {
         self.store.memory_use()
     }
 
-    /// Accounted bytes in detail.
-    pub(crate) fn memory_parts(&self) -> crate::types::MemoryParts {
-        self.store.memory_parts()
+    /// What metrics and health checks ask.
+    #[inline]
+    pub(crate) fn monitoring(&self) -> Monitoring<'_> {
+        Monitoring(&self.store)
+    }
+
+    /// From now on, the engine measures how long jobs wait and run.
+    pub(crate) fn time_deliveries(&mut self) {
+        self.store.timing.is_on = true;
     }
 
     /// How much of `maxmemory` is in use.

@@ -2,8 +2,8 @@
 //!
 //! When a connection ends, the jobs whose replies the worker certainly has not read go back to their queues at once,
 //! instead of waiting for their retry time. Kept are the jobs in replies since the client last sent something with
-//! nothing left to be written to it: whoever goes on after a reply has got it. The last ones that have arrived are
-//! remembered too, for SHOW … WORKER.
+//! nothing left to be written to it: whoever goes on after a reply has got it. Those that have arrived are
+//! remembered while their leases run, for SHOW … WORKER.
 
 use std::io;
 
@@ -16,6 +16,8 @@ const TOO_SOON_TO_READ: Millis = Millis(100);
 
 /// How many jobs that have arrived a connection remembers at least, if it got as many.
 const REMEMBERED: usize = 16;
+/// How many older ones it remembers at most, the oldest first, because their leases still run.
+const MAX_LEASES: usize = 10_000;
 
 /// One job on its way to a worker.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +35,8 @@ pub(crate) struct Handed {
     jobs: Vec<Delivery>,
     /// How many of them have certainly arrived.
     arrived: usize,
+    /// How many were still leased at the last cleanup. The next waits for as many more, so each is looked up O(1) times.
+    leased: usize,
     /// Bytes that the system has taken over so far.
     written: u64,
     last: UnixMillis,
@@ -67,7 +71,7 @@ impl Handed {
         self.jobs.len() == self.arrived
     }
 
-    /// When the worker got a job, if this is the delivery that is meant, and not too many followed.
+    /// When the worker got a job, if this is the delivery that is meant.
     pub(crate) fn since(&self, job: &HandedJob) -> Option<UnixMillis> {
         self.jobs.iter().rev().find(|delivery| delivery.job == *job).map(|delivery| delivery.at)
     }
@@ -85,10 +89,6 @@ impl Handed {
     /// Jobs were written to the output, of which `waiting` bytes wait for the system.
     pub(crate) fn hand(&mut self, rows: &[JobRow], waiting: usize, now: UnixMillis) {
         let end = self.written + waiting as u64;
-        if self.arrived >= 2 * REMEMBERED {
-            self.jobs.drain(..self.arrived - REMEMBERED);
-            self.arrived = REMEMBERED;
-        }
         self.jobs.extend(rows.iter().map(|row| Delivery { job: HandedJob::of(row), end, at: now }));
         self.last = now;
     }
@@ -100,8 +100,25 @@ impl Handed {
 
     /// The client has got everything.
     #[inline]
-    pub(crate) fn arrived(&mut self) {
+    pub(crate) fn arrived(&mut self, is_leased: impl Fn(&HandedJob) -> bool) {
+        // Those that arrive only now are spared: their acknowledgements have yet to be read.
+        if self.arrived >= 2 * (self.leased + REMEMBERED) {
+            self.forget_ended(is_leased);
+        }
         self.arrived = self.jobs.len();
+    }
+
+    #[inline(never)]
+    fn forget_ended(&mut self, is_leased: impl Fn(&HandedJob) -> bool) {
+        let old = self.arrived - REMEMBERED;
+        self.leased = 0;
+        for at in 0..old {
+            if self.leased < MAX_LEASES && is_leased(&self.jobs[at].job) {
+                self.jobs[self.leased] = self.jobs[at];
+                self.leased += 1;
+            }
+        }
+        self.jobs.drain(self.leased..old);
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {

@@ -353,6 +353,9 @@ fn new_identity(random: &[u8; 40]) -> NodeId {
 }
 
 fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError> {
+    if server.config.http_port != 0 {
+        server.engine.time_deliveries();
+    }
     // Where they are now: `dir` may be changed while the server runs.
     let pidfile = server.config.pidfile.as_ref().map(|path| server.config.path_of(path));
     let unixsocket = server.config.unixsocket.as_ref().map(|path| server.config.path_of(path));

@@ -155,7 +155,7 @@ impl Server {
             return false;
         }
         if client.output.is_empty() {
-            client.handed.arrived();
+            client.handed.arrived(|job| self.engine.monitoring().is_leased(job));
         }
         if was_large || !input.is_empty() {
             if !was_large {

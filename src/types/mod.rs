@@ -8,7 +8,11 @@ mod decimal;
 #[cfg(feature = "server")]
 mod derived_id;
 mod duration;
+#[cfg(feature = "server")]
+mod durations;
 mod ended;
+#[cfg(any(feature = "server", feature = "tools"))]
+pub(crate) mod error_text;
 pub mod extras;
 mod figures;
 mod filter;
@@ -40,6 +44,8 @@ pub use counted::{counted, size_text};
 pub use derived_id::{Derivation, KeyMark};
 pub use duration::parse_duration;
 pub(crate) use duration::{duration_unit, parse_duration_with_unit};
+#[cfg(feature = "server")]
+pub(crate) use durations::{Durations, JobDurations};
 pub use ended::{Comings, EndReason, Ended};
 pub use extras::Extras;
 pub use figures::{Holdups, QueueFigures};

@@ -44,6 +44,22 @@ tests:
           - { labels: '{alertname="DisqueQueuePaused",queue="paused"}', value: 1 }
           - { labels: '{alertname="DisqueQueueGrows",queue="busy"}', value: 1 }
 
+  - name: a queue is failing by its share of failed deliveries on all nodes, unless they are very few
+    interval: 1m
+    input_series:
+      - { series: 'disque_queue_jobs_delivered_total{instance="a",queue="failing"}', values: 0+100x60 }
+      - { series: 'disque_queue_deliveries_failed_total{instance="b",queue="failing",reason="nacked"}', values: 0+6x60 }
+      - { series: 'disque_queue_deliveries_failed_total{instance="a",queue="failing",reason="timed-out"}', values: 0+6x60 }
+      - { series: 'disque_queue_jobs_delivered_total{instance="a",queue="healthy"}', values: 0+100x60 }
+      - { series: 'disque_queue_deliveries_failed_total{instance="a",queue="healthy",reason="nacked"}', values: 0+9x60 }
+      - { series: 'disque_queue_jobs_delivered_total{instance="a",queue="rare"}', values: 0x20 1x40 }
+      - { series: 'disque_queue_deliveries_failed_total{instance="a",queue="rare",reason="nacked"}', values: 0x20 1x40 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="DisqueJobsFailing",queue="failing"}', value: 1 }
+
   - name: dead letters are noticed however their series begins, and the alert ends
     interval: 1m
     input_series:

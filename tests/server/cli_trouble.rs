@@ -4,13 +4,19 @@ use std::process::{Command, Stdio};
 
 use disque::resp::Value;
 
+use crate::http::Http;
+use crate::http_figures::fetch;
 use crate::support::Server;
 use crate::tools::{addr_of, text, wait_until};
 
 /// Runs an action and returns its exit code and what it printed.
 fn cluster(action: &str, server: &Server) -> (Option<i32>, String) {
+    disque(&["--cluster", action], server)
+}
+
+fn disque(args: &[&str], server: &Server) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_disque"));
-    command.args(["-p", &server.port.to_string(), "--cluster", action]).stdin(Stdio::null());
+    command.args(["-p", &server.port.to_string()]).args(args).stdin(Stdio::null());
     let output = command.env_remove("DISQUE_PASSWORD").output().expect("the client runs");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
@@ -79,4 +85,59 @@ fn failed_shows_dead_letters_and_how_to_try_them_again() {
         ["emails", "sms"].iter().all(|queue| client.run(&format!("QLEN {queue}")) == Value::Int(1))
     });
     assert_eq!(cluster("failed", &server).0, Some(0));
+}
+
+#[test]
+fn stuck_counts_each_failing_job_once() {
+    let nodes = Http::cluster::<3>(&[]);
+    let mut client = nodes[0].server.connect();
+    client.run(&format!("ADDJOBS mail 0 BODIES {}", "x ".repeat(120)));
+    for _ in 0..120 {
+        let id = fetch(&mut client, "mail");
+        client.run(&format!("NACK {id} DELAY 1h"));
+    }
+    let (_, output) = cluster("stuck", &nodes[1].server);
+    assert!(output.starts_with("mail: 120 jobs have failed,") && output.lines().count() == 1, "{output}");
+}
+
+#[test]
+fn a_worker_keeps_its_long_job_while_it_does_many_others() {
+    let server = Server::start(&[]);
+    let mut worker = server.connect();
+    worker.run("CLIENT SETNAME host:42");
+    worker.run("ADDJOB slow x 0");
+    let slow = fetch(&mut worker, "slow");
+    for _ in 0..150 {
+        worker.run("ADDJOB quick x 0");
+        let id = fetch(&mut worker, "quick");
+        worker.run(&format!("ACKJOB {id}"));
+    }
+    assert_eq!(cluster("stuck", &server), (Some(0), "All jobs go on.\n".to_owned()));
+    assert!(disque(&["SHOW", &slow, "WORKER"], &server).1.contains("\nworker-name\nhost:42\n"));
+}
+
+#[test]
+fn a_stack_trace_is_summarized_in_lists_and_shown_in_full_by_show() {
+    let trace = "Traceback (most recent call last):\n  File \"a.py\", line 1\n\tf(\u{1b})\nKeyError: \"é\"\n";
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    let [_, retrying] = [&["DEAD"][..], &["DELAY", "1h"]].map(|fate| {
+        client.run("ADDJOB mail x 0");
+        let id = fetch(&mut client, "mail");
+        client.send(&[&["NACK", &id, "REASON", trace], fate].concat());
+        assert_eq!(client.reply(), Value::Int(1));
+        id
+    });
+    for action in ["stuck", "failed"] {
+        let (_, output) = cluster(action, &server);
+        assert!(output.contains(" KeyError: \"é\"\n") && !output.contains("Traceback"), "{output}");
+    }
+    let json = disque(&["--json", "--cluster", "failed"], &server).1;
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).expect("JSON")["letters"][0]["error"], trace);
+    let (_, shown) = disque(&["--no-raw", "SHOW", &retrying], &server);
+    let margin = " ".repeat("additional-deliveries: ".len());
+    let lines = format!(
+        "last):\n{margin}  File \"a.py\", line 1\n{margin}    f(\\u{{1b}})\n{margin}KeyError: \"é\"\n"
+    );
+    assert!(shown.contains(&lines), "{shown}");
 }

@@ -9,7 +9,7 @@ use disque::admin;
 use disque::resp::Value;
 
 use crate::support::{PATIENCE, Server, free_port};
-use crate::tools::{alone, text, wait_until};
+use crate::tools::{alone, info_number, text, wait_until};
 
 /// What came back.
 pub struct Answer {
@@ -37,6 +37,17 @@ impl Http {
         let number = port.to_string();
         let server = Server::start(&[&["--http-port", &number], args].concat());
         Http { server, port }
+    }
+
+    /// Nodes that all reach each other.
+    pub fn cluster<const N: usize>(args: &[&str]) -> [Http; N] {
+        let nodes = [(); N].map(|()| Http::start(args));
+        for other in &nodes[1..] {
+            nodes[0].server.connect().run(&format!("CLUSTER MEET 127.0.0.1 {}", other.server.port));
+        }
+        let reachable = |node: &Http| info_number(&mut node.server.connect(), "cluster_reachable_nodes");
+        wait_until("the nodes have met", || nodes.iter().all(|node| reachable(node) == N as u64 - 1));
+        nodes
     }
 
     pub fn stream(&self) -> TcpStream {

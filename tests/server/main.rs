@@ -48,6 +48,7 @@ mod http;
 mod http_arguments;
 mod http_connections;
 mod http_dashboard;
+mod http_figures;
 mod leaks;
 mod lifetime;
 mod logs;

@@ -111,6 +111,17 @@ groups:
           summary: "{{ $labels.queue }} is stalled: {{ $value }} jobs wait, and none was delivered for at least 15 minutes."
           description: "Check that its workers are running and fetch from this queue name."
 
+      - alert: DisqueJobsFailing
+        expr: >
+          sum by (queue) (increase(disque_queue_deliveries_failed_total{queue!=""}[15m]))
+          / clamp_min(sum by (queue) (increase(disque_queue_jobs_delivered_total{queue!=""}[15m])), 1) > 0.1
+          and sum by (queue) (increase(disque_queue_deliveries_failed_total{queue!=""}[15m])) >= 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the deliveries of {{ $labels.queue }} fail."
+          description: "The dashboard's Retrying tab and disque --cluster stuck show the errors. If leases expire, raise RETRY or send WORKING."
+
       # A queue's series disappear while it is idle, and increase() misses one that reappears with a value above 0. The
       # second term catches those. It checks the node's own counter, because series also reappear after a failed scrape.
       - alert: DisqueDeadLetters

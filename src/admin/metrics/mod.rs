@@ -4,6 +4,7 @@
 //! seconds and bytes; what only grows ends in `_total`. Every family is told at every scrape, so that a dashboard has
 //! no gaps; those per queue and per command have no samples while there is no queue, or no call.
 
+mod durations;
 mod node;
 mod process;
 mod queue;
@@ -13,6 +14,7 @@ use std::fmt::Write as _;
 
 use super::info::InfoSource;
 use crate::types::UnixMillis;
+pub(crate) use durations::duration_metrics;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
 use text::Samples;
@@ -88,7 +90,8 @@ pub struct HttpFacts {
 pub fn metrics() -> impl Iterator<Item = Metric> {
     let node = node::FAMILIES.iter().map(|family| family.metric);
     let process = process::FAMILIES.iter().map(|family| family.metric);
-    node.chain(process).chain(queue::FAMILIES.iter().map(|family| family.metric)).chain([DEAD_LETTER_QUEUE])
+    let queue = queue::FAMILIES.iter().map(|family| family.metric);
+    node.chain(process).chain(queue).chain([DEAD_LETTER_QUEUE, durations::WAITING, durations::RUNNING])
 }
 
 /// The metrics of the node.

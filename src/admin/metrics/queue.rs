@@ -71,7 +71,7 @@ pub(super) struct Family {
     pub(super) samples: fn(&QueueMetrics<'_>, (&str, &str), &mut Samples<'_>),
 }
 
-pub(super) const FAMILIES: [Family; 14] = [
+pub(super) const FAMILIES: [Family; 15] = [
     family!(Gauge "disque_queue_jobs" ["queue,rest"]
         "Jobs waiting in the queue on this node.",
         |queue, label, out| out.labelled(&[label], queue.jobs)),
@@ -88,10 +88,10 @@ pub(super) const FAMILIES: [Family; 14] = [
         out.labelled(&[label, ("reason", "limits")], queue.holdups.over_limits);
     }),
     family!(Counter "disque_queue_jobs_in_total" ["queue,rest"]
-        "Jobs queued, including requeues.",
+        "Jobs queued, including requeues and imports from other nodes.",
         |queue, label, out| out.labelled(&[label], queue.jobs_in)),
     family!(Counter "disque_queue_jobs_out_total" ["queue,rest"]
-        "Jobs delivered from the queue.",
+        "Jobs delivered to workers or exported to other nodes.",
         |queue, label, out| out.labelled(&[label], queue.jobs_out)),
     family!(Counter "disque_queue_jobs_ended_total" ["queue,rest,reason"]
     "Jobs of the queue ended, by reason.",
@@ -125,4 +125,7 @@ pub(super) const FAMILIES: [Family; 14] = [
         out.labelled(&[label, ("direction", "in")], queue.paused_in);
         out.labelled(&[label, ("direction", "out")], queue.paused_out);
     }),
+    family!(Counter "disque_queue_jobs_delivered_total" ["queue,rest"]
+        "Deliveries to workers.",
+        |queue, label, out| out.labelled(&[label], queue.jobs_out.saturating_sub(queue.jobs_went))),
 ];

@@ -70,6 +70,7 @@ fn answer() -> String {
         + &process_metrics(&process)
         + &queue_metrics(&[queue], Some(&QueueMetrics::default()))
         + &dead_letter_queue_metrics(["failed"].into_iter())
+        + &duration_metrics(&[("mail", &Default::default())], Some(&Default::default()))
 }
 
 #[test]

@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use super::node::{self, Member, Node, millis_now};
 use super::{Cluster, Exit, Fault, hint};
 use crate::cli::columns::{Shape, lines, terminal_width};
-use crate::cli::format::{shown_name, span};
+use crate::cli::format::{readable_line, shown_name, span};
 use crate::resp::Reply;
-use crate::types::counted;
+use crate::types::{counted, error_text};
 
 /// Queues that are looked at on each node.
 const MOST_QUEUES: usize = 10_000;
-/// Jobs that are looked at on each node for each question.
+/// Jobs whose workers are looked up on each node: the oldest.
 const MOST_JOBS: usize = 100;
 /// Pieces in which a node goes through its jobs, 10,000 at a time, before the search is given up.
 const MOST_PIECES: usize = 1000;
@@ -43,9 +43,9 @@ pub(super) fn stuck(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     let dead = dead_queues(&mut nodes)?;
     let mut found = Vec::new();
     waiting_jobs(&mut nodes, &dead, &mut found)?;
+    failing_jobs(&mut nodes, &mut found)?;
+    jobs_without_copies(&mut nodes, &mut found)?;
     for node in &mut nodes {
-        failing_jobs(node, &mut found)?;
-        jobs_without_copies(node, &mut found)?;
         jobs_with_workers(node, &mut found)?;
     }
     found.sort_by(|a, b| a.queue.cmp(&b.queue));
@@ -195,32 +195,50 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
     Ok(())
 }
 
-/// Jobs that failed, and wait for their next try.
-fn failing_jobs(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fault> {
-    let mut by_queue: BTreeMap<String, Vec<Reply>> = BTreeMap::new();
-    for job in jobs_in(node, "retrying")? {
-        by_queue.entry(text(&job, "queue")).or_default().push(job);
+/// The jobs of one queue in one state, on all nodes.
+#[derive(Default)]
+struct Tally {
+    /// Each job once, however many nodes hold it.
+    ids: BTreeSet<Vec<u8>>,
+    /// Milliseconds until the first of them is queued again.
+    next: Option<u64>,
+    error: Option<String>,
+}
+
+fn tally(nodes: &mut [Node], state: &str) -> Result<BTreeMap<String, Tally>, Fault> {
+    let mut queues: BTreeMap<String, Tally> = BTreeMap::new();
+    for node in nodes {
+        scan(node, state, |job| {
+            let tally = queues.entry(text(job, "queue")).or_default();
+            tally.ids.insert(bytes(job, "id").to_vec());
+            let next = number(job, "next-requeue-within");
+            tally.next = Some(tally.next.map_or(next, |known| known.min(next)));
+            if !bytes(job, "last-error").is_empty() {
+                tally.error = Some(error_summary(job));
+            }
+        })?;
     }
-    for (queue, jobs) in by_queue {
-        let next = jobs.iter().map(|job| number(job, "next-requeue-within")).min().unwrap_or_default();
-        let mut errors = jobs.iter().map(|job| text(job, "last-error"));
-        let error = errors.rfind(|error| !error.is_empty());
-        let said = error.map_or(String::new(), |error| format!(". Last error: {}", shortened(&error)));
-        let failed = counted(jobs.len(), "job has", "jobs have");
-        let why = format!("{failed} failed, and the next try follows in {}{said}", span(next.div_ceil(1000)));
-        found.push(Finding { queue, why });
+    Ok(queues)
+}
+
+/// Jobs that failed, and wait for their next try.
+fn failing_jobs(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
+    for (queue, Tally { ids, next, error }) in tally(nodes, "retrying")? {
+        let said = error.map_or(String::new(), |error| format!(". Last error: {error}"));
+        let failed = counted(ids.len(), "job has", "jobs have");
+        let next = span(next.unwrap_or_default().div_ceil(1000));
+        found.push(Finding {
+            queue,
+            why: format!("{failed} failed, and the next try follows in {next}{said}"),
+        });
     }
     Ok(())
 }
 
 /// Jobs whose producers wait until enough nodes have copies.
-fn jobs_without_copies(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fault> {
-    let mut by_queue: BTreeMap<String, usize> = BTreeMap::new();
-    for job in jobs_in(node, "wait-repl")? {
-        *by_queue.entry(text(&job, "queue")).or_default() += 1;
-    }
-    for (queue, jobs) in by_queue {
-        let jobs = counted(jobs, "job lacks", "jobs lack");
+fn jobs_without_copies(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
+    for (queue, Tally { ids, .. }) in tally(nodes, "wait-repl")? {
+        let jobs = counted(ids.len(), "job lacks", "jobs lack");
         let why = format!("{jobs} copies on other nodes. disque --cluster check says which nodes are away");
         found.push(Finding { queue, why });
     }
@@ -229,8 +247,10 @@ fn jobs_without_copies(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), 
 
 /// Jobs that a worker has had for long, or whose worker is gone.
 fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fault> {
-    for job in jobs_in(node, "working")? {
-        let id = text(&job, "id");
+    let mut jobs = Vec::new();
+    scan(node, "working", |job| jobs.push((number(job, "ctime"), text(job, "id"), text(job, "queue"))))?;
+    jobs.sort_unstable();
+    for (_, id, queue) in jobs.into_iter().take(MOST_JOBS) {
         // Servers of old do not know the word.
         let Ok(shown) = node.ask(&["SHOW", id.as_str(), "WORKER"]) else { return Ok(()) };
         let (worker, name) = (text(&shown, "worker"), text(&shown, "worker-name"));
@@ -247,30 +267,28 @@ fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fa
         } else {
             continue;
         };
-        found.push(Finding { queue: text(&job, "queue"), why });
+        found.push(Finding { queue, why });
     }
     Ok(())
 }
 
-/// What SHOW tells about the first jobs of a node in a state; none from servers that do not know it.
-fn jobs_in(node: &mut Node, state: &str) -> Result<Vec<Reply>, Fault> {
-    let mut jobs = Vec::new();
+/// Shows what SHOW tells about each job of a node in a state; nothing for servers that do not know the state.
+fn scan(node: &mut Node, state: &str, mut see: impl FnMut(&Reply)) -> Result<(), Fault> {
     let mut cursor = "0".to_string();
     for _ in 0..MOST_PIECES {
         let words = ["JSCAN", &cursor, "COUNT", "1000", "STATE", state, "REPLY", "all"];
         let reply = match node.ask(&words) {
-            Err(Fault::Refused(_)) => return Ok(Vec::new()),
+            Err(Fault::Refused(_)) => break,
             reply => reply?,
         };
         let Some([next, found]) = reply.elements() else { break };
-        jobs.extend(found.elements().unwrap_or_default().iter().cloned());
+        found.elements().unwrap_or_default().iter().for_each(&mut see);
         cursor = next.bytes().map_or(String::new(), |next| String::from_utf8_lossy(next).into_owned());
-        if cursor == "0" || jobs.len() >= MOST_JOBS {
+        if cursor == "0" {
             break;
         }
     }
-    jobs.truncate(MOST_JOBS);
-    Ok(jobs)
+    Ok(())
 }
 
 fn letter_row(letter: &Reply) -> Vec<String> {
@@ -282,7 +300,7 @@ fn letter_row(letter: &Reply) -> Vec<String> {
         told("deliveries"),
         told("reason"),
         text(letter, "id"),
-        shortened(&text(letter, "last-error")),
+        error_summary(letter),
     ]
 }
 
@@ -295,7 +313,7 @@ fn letter_object(letter: &Reply) -> Value {
         "seconds_ago": age(letter),
         "deliveries": told("deliveries").parse::<u64>().ok(),
         "reason": told("reason"),
-        "error": text(letter, "last-error"),
+        "error": String::from_utf8_lossy(bytes(letter, "last-error")),
     })
 }
 
@@ -323,10 +341,17 @@ fn text(reply: &Reply, name: &str) -> String {
     field(reply, name).and_then(Reply::bytes).map_or(String::new(), shown_name)
 }
 
-fn shortened(text: &str) -> String {
-    match text.char_indices().nth(ERROR_SHOWN) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_string(),
+/// A field that is text, as it is; empty if there is none.
+fn bytes<'a>(reply: &'a Reply, name: &str) -> &'a [u8] {
+    field(reply, name).and_then(Reply::bytes).unwrap_or_default()
+}
+
+/// The start of the line of a job's last error that says what went wrong.
+fn error_summary(job: &Reply) -> String {
+    let line = readable_line(error_text::summary(bytes(job, "last-error")));
+    match line.char_indices().nth(ERROR_SHOWN) {
+        Some((end, _)) => format!("{}…", &line[..end]),
+        None => line,
     }
 }
 

@@ -6,6 +6,7 @@ mod table;
 mod terminal;
 
 pub(super) use json::text as json_text;
+pub(super) use table::readable_line;
 pub(super) use terminal::quoted;
 
 use crate::resp::Reply;

@@ -2,6 +2,7 @@
 
 use super::{Colour, terminal};
 use crate::resp::Reply;
+use crate::types::quoting::is_printable;
 
 /// Writes one line per pair. Values are bare where that cannot be misread, since the type is plain from the name.
 pub(super) fn write(out: &mut Vec<u8>, pairs: &[(&Reply, &Reply)], colour: Colour) {
@@ -10,9 +11,34 @@ pub(super) fn write(out: &mut Vec<u8>, pairs: &[(&Reply, &Reply)], colour: Colou
     for (name, (_, value)) in names.iter().zip(pairs) {
         let gap = width - name.len() + 1;
         out.extend_from_slice(format!("{}{:gap$}", colour.cyan(name), "").as_bytes());
-        write_value(out, value, colour);
+        match value.bytes().filter(|text| name == "last-error:" && text.contains(&b'\n')) {
+            Some(trace) => write_lines(out, trace, width + 1),
+            None => write_value(out, value, colour),
+        }
         out.push(b'\n');
     }
+}
+
+/// Writes a stack trace as lines, those after the first indented by `indent` columns.
+fn write_lines(out: &mut Vec<u8>, text: &[u8], indent: usize) {
+    let lines: Vec<String> = text.trim_ascii_end().split(|byte| *byte == b'\n').map(readable_line).collect();
+    out.extend_from_slice(lines.join(&format!("\n{:indent$}", "")).as_bytes());
+}
+
+/// A line of prose without quotes. Only what would disturb a terminal is escaped.
+pub(in crate::cli) fn readable_line(line: &[u8]) -> String {
+    let mut out = String::new();
+    for chunk in line.trim_ascii_end().utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match character {
+                '\t' => out.push_str("    "),
+                _ if is_printable(character) => out.push(character),
+                _ => out.extend(character.escape_default()),
+            }
+        }
+        out.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    out
 }
 
 fn write_value(out: &mut Vec<u8>, value: &Reply, colour: Colour) {

@@ -10,6 +10,7 @@ use crate::resp::Reply;
 pub(super) struct Queue {
     pub(super) name: Vec<u8>,
     pub(super) jobs: u64,
+    /// Both without transfers between nodes, which a sum over nodes would count twice.
     pub(super) jobs_in: u64,
     pub(super) jobs_out: u64,
     /// Clients that wait for a job.
@@ -30,7 +31,7 @@ pub(super) struct Queue {
 impl Queue {
     /// What QSTAT answers; `None` for a queue that is gone.
     pub(super) fn read(reply: &Reply) -> Option<Queue> {
-        let mut queue = Queue::default();
+        let (mut queue, mut came, mut went) = (Queue::default(), 0, 0);
         let pairs = reply.pairs().filter(|pairs| !pairs.is_empty())?;
         for (name, value) in pairs {
             let number = match value {
@@ -42,6 +43,8 @@ impl Queue {
                 b"len" => queue.jobs = number,
                 b"jobs-in" => queue.jobs_in = number,
                 b"jobs-out" => queue.jobs_out = number,
+                b"jobs-came" => came = number,
+                b"jobs-went" => went = number,
                 b"blocked" => queue.waiting = number,
                 b"oldest" => queue.oldest = Some(number),
                 b"dead" => queue.dead = number,
@@ -55,7 +58,11 @@ impl Queue {
                 _ => {}
             }
         }
-        Some(queue)
+        Some(Queue {
+            jobs_in: queue.jobs_in.saturating_sub(came),
+            jobs_out: queue.jobs_out.saturating_sub(went),
+            ..queue
+        })
     }
 }
 
@@ -134,6 +141,14 @@ mod tests {
         let queue = Queue::read(&Reply::Array(fields)).expect("a queue");
         assert_eq!((queue.name.as_slice(), queue.jobs, queue.oldest), (b"q".as_slice(), 5, None));
         assert_eq!(Queue::read(&Reply::Nil), None);
+    }
+
+    #[test]
+    fn transfers_are_not_throughput() {
+        let fields = [("jobs-in", 30), ("jobs-out", 25), ("jobs-came", 10), ("jobs-went", 20)];
+        let fields = fields.map(|(name, number)| [Reply::Text(name.into()), Reply::Integer(number)]);
+        let queue = Queue::read(&Reply::Array(fields.concat())).expect("a queue");
+        assert_eq!((queue.jobs_in, queue.jobs_out), (20, 5));
     }
 
     #[test]

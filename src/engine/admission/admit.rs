@@ -152,6 +152,13 @@ pub(crate) fn validate(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
     if terms.retry.is_zero() && policy.is_topic() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
 }
 
+/// Whether a job with the default replication would be refused for lack of reachable nodes.
+pub(crate) fn lacks_nodes(store: &Store) -> bool {
+    let replicate = store.nodes.default_replicate();
+    let fewest = replicate.min(store.rt.settings.default_replicate_min);
+    check_copies(store, fewest.into(), Replication::Sync, create::keeps_no_copies(store, replicate)).is_err()
+}
+
 /// Whether such a job would be delivered once at the most.
 pub(super) fn may_come_once(store: &Store, queue: &[u8], job: &AddJob<'_>) -> bool {
     let policy = store.policy_by_name(store.queues.find(queue), queue);

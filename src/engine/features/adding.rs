@@ -56,7 +56,7 @@ impl FeatureSet {
                 self.schedules.schedule_ran(store, &schedule, time, Some(job), out)
             }
             (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
-                self.schedules.schedule_failed(&schedule, why)
+                self.schedules.schedule_failed(store, &schedule, why, out)
             }
             // Its client has the refusal.
             (OnceAdded::EndJob { .. }, _) => {}

@@ -196,7 +196,10 @@ pub(crate) fn enqueue_message(
     // The job was admitted where it was added, so a pause of its queue does not keep it out.
     if delay.is_zero() {
         let is_drained = store.nodes.without_leaving(NodeSet::only(sender)).is_empty();
-        store.queue(index, if is_drained { Cause::TakenOver } else { Cause::First }, out);
+        let was_queued = store.queue(index, if is_drained { Cause::TakenOver } else { Cause::First }, out);
+        if is_drained && was_queued && store.jobs[index].state() == JobState::Queued {
+            store.queues.open(store.jobs[index].queue, store.rt.now).count_moved_in();
+        }
     } else {
         store.set_due(index, Due::In(delay.millis()));
         store.mark_changed(index, Change::Standing);

@@ -262,6 +262,7 @@ impl Replicator {
     pub(super) fn set_free(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let keeps = store.jobs[index].holders().contains(NodeIndex::MYSELF);
         if !keeps && set_free_elsewhere(store, &mut self.releases, index, delay_left(store, index), out) {
+            store.count_passed_on(index);
             let job = &store.jobs[index];
             if job.lacks_copies()
                 && let Some(holder) =

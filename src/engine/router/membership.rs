@@ -128,11 +128,4 @@ impl Engine {
         let nodes = &self.store.nodes;
         if u64::from(nodes.default_replicate()) > nodes.size() { nodes.unmet_seeds() } else { 0 }
     }
-
-    /// Whether this node is new and has met none of its seeds, so that it refuses jobs with the default number of replicas.
-    pub(crate) fn lacks_seeds(&self) -> bool {
-        self.is_alone()
-            && self.store.nodes.unmet_seeds() > 0
-            && self.store.rt.settings.default_replicate_min > 1
-    }
 }

@@ -37,6 +37,7 @@ pub(crate) mod spill;
 pub(crate) mod tag_set;
 pub(crate) mod tenants;
 pub(crate) mod timer_wheel;
+pub(crate) mod timing;
 
 use crate::bus::NodesConf;
 use crate::engine::api::effect::Effects;
@@ -102,6 +103,7 @@ pub(crate) struct Store {
     creation: CreationClock,
     restoring: Restoring,
     tenants: Tenants,
+    pub(crate) timing: timing::Timing,
 }
 
 impl Store {
@@ -137,6 +139,7 @@ impl Store {
             creation: CreationClock::default(),
             restoring: Restoring::default(),
             tenants: Tenants::default(),
+            timing: Default::default(),
         };
         store.load_policies(nodes);
         store.note_able_nodes();

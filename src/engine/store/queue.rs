@@ -25,6 +25,7 @@ use super::job_table::JobTable;
 use super::job_table::groups::GroupId;
 use super::policy::map::QueuePolicy;
 use super::tag_set::TagSet;
+use super::timing::QueueTiming;
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::reply::Moved;
 use crate::engine::api::request::PauseState;
@@ -74,8 +75,13 @@ struct Seldom {
     ended: Ended,
     nacked: u64,
     timed_out: u64,
-    /// How often a job was queued that had been queued before, here or elsewhere.
+    /// How often a job returned to the queue.
     queued_again: u64,
+    /// Jobs that only changed their place: from another node's queue, from the AOF, or from a reply that was not sent.
+    moved_in: u64,
+    /// New jobs that this node, while leaving, had another one queue.
+    passed_on: u64,
+    timing: Option<Box<QueueTiming>>,
 }
 
 // 100,000 queues are 16 MB of records.
@@ -115,6 +121,7 @@ impl Queue {
         self.discipline.as_ref().map_or(0, |discipline| discipline.heap_bytes())
             + self.traffic.as_ref().map_or(0, |_| TRAFFIC_BYTES)
             + self.seldom.as_ref().map_or(0, |_| block_bytes(size_of::<Seldom>()))
+            + self.timing().map_or(0, |_| block_bytes(size_of::<QueueTiming>()))
             + if self.line.is_empty() { 0 } else { LINE_BYTES }
     }
 
@@ -136,9 +143,34 @@ impl Queue {
         ended
     }
 
-    /// Counts that a job is queued which had been queued before, here or elsewhere.
+    /// Counts that a job returns to the queue.
     pub(super) fn count_queued_again(&mut self) {
         self.seldom.get_or_insert_default().queued_again += 1;
+    }
+
+    /// Counts that a job is queued which has only changed its place.
+    pub(crate) fn count_moved_in(&mut self) {
+        self.seldom.get_or_insert_default().moved_in += 1;
+    }
+
+    /// Counts a new job that another node queues, which takes it for one that has only changed its place.
+    pub(crate) fn count_passed_on(&mut self) {
+        self.seldom.get_or_insert_default().passed_on += 1;
+    }
+
+    /// Jobs queued, and jobs delivered to workers. Unlike `jobs_in` and `jobs_out`, they add up over nodes.
+    pub(crate) fn throughput(&self) -> (u64, u64) {
+        let again = self.seldom.as_ref().map_or(0, |seldom| seldom.queued_again);
+        (self.comings().added + again, self.jobs_out.saturating_sub(self.moved().went))
+    }
+
+    /// How long its jobs have waited and run, if any was timed.
+    pub(crate) fn timing(&self) -> Option<&QueueTiming> {
+        self.seldom.as_ref()?.timing.as_deref()
+    }
+
+    pub(super) fn timing_mut(&mut self) -> &mut QueueTiming {
+        self.seldom.get_or_insert_default().timing.get_or_insert_default()
     }
 
     /// Counts that a worker gave a job back.
@@ -154,7 +186,7 @@ impl Queue {
     /// How many jobs came for the first time, and how many came back.
     pub(crate) fn comings(&self) -> Comings {
         let Some(seldom) = &self.seldom else { return Comings { added: self.jobs_in, ..Comings::default() } };
-        let added = self.jobs_in.saturating_sub(seldom.queued_again);
+        let added = self.jobs_in.saturating_sub(seldom.queued_again + seldom.moved_in) + seldom.passed_on;
         Comings { added, nacked: seldom.nacked, timed_out: seldom.timed_out }
     }
 

@@ -3,7 +3,7 @@
 //! Every node reports one page at a time (`engine/features/query/dashboard.rs`), and the pages are merged here. Queue statistics are cached
 //! briefly, so many open dashboards cost no more than one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -86,12 +86,19 @@ pub(super) struct Jobs {
     pub(super) jobs: Vec<FoundJob<'static>>,
     pub(super) sources: Sources,
     pub(super) now: UnixMillis,
+    /// The fingerprints of the completion records among the matches, which every holder of a job reports.
+    records: HashSet<[u8; 8]>,
 }
 
 impl Jobs {
     /// Merges a page in, and narrows the search to jobs that could still be among the first.
     fn merge(&mut self, page: Piece<'static>, search: &mut JobSearch<'static>) {
-        self.matches += page.matches;
+        self.matches += match page.queues.first() {
+            Some(row) => {
+                row.name.as_chunks().0.iter().filter(|record| self.records.insert(**record)).count() as u64
+            }
+            None => page.matches,
+        };
         self.jobs.extend(page.jobs);
         self.jobs.sort_unstable_by_key(FoundJob::place);
         if search.latest_first {
@@ -169,6 +176,7 @@ impl App {
                     if !page.jobs.iter().all(is_shown) {
                         page.jobs.retain(is_shown);
                         page.matches = page.jobs.len() as u64;
+                        page.queues.clear();
                     }
                     found.merge(page, search.as_mut().expect("the scan keeps the search"));
                 })

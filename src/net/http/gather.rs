@@ -6,14 +6,14 @@ use nix::sys::resource::{Resource, getrlimit};
 
 use super::health::Condition;
 use super::mailbox::Unavailable;
-use super::{App, policy};
+use super::{App, durations, policy};
 use crate::admin::internal::MetricsSource;
 use crate::admin::{self, CpuFacts, MemoryFacts, NodeCounts, ProcessFacts, QueueMetrics, ServerFacts};
 use crate::bus::{NodeFlags, NodesConf};
 use crate::engine::QueueFacts;
 use crate::net::process;
 use crate::net::server::Server;
-use crate::types::UnixMillis;
+use crate::types::{JobDurations, UnixMillis};
 
 /// How many queues one call reads. Each takes up to half a microsecond.
 const QUEUES_PER_CALL: usize = 512;
@@ -54,6 +54,22 @@ impl App {
         Ok((queues, now))
     }
 
+    /// The histograms of those of the queues that have any.
+    async fn durations(&self, queues: &[QueueFacts]) -> Result<Vec<(Box<[u8]>, JobDurations)>, Unavailable> {
+        let mut all = Vec::new();
+        for batch in queues.chunks(QUEUES_PER_CALL) {
+            let names: Vec<_> = batch.iter().map(|queue| queue.name.clone()).collect();
+            let found = self.event_loop.call(move |server| {
+                let of = |name: Box<[u8]>| {
+                    server.engine.monitoring().job_durations(&name).map(|found| (name, found))
+                };
+                names.into_iter().filter_map(of).collect::<Vec<_>>()
+            });
+            all.extend(found.await?);
+        }
+        Ok(all)
+    }
+
     /// The body of `/metrics`.
     pub(super) async fn metrics(&self) -> Result<String, Unavailable> {
         let _permit = self.metrics_scans.acquire().await;
@@ -69,6 +85,7 @@ impl App {
         let dead = self.event_loop.call(policy::dead_letter_queues).await?;
         let dead = dead.iter().filter_map(|name| admin::is_fit_for_label(name)).take(limit);
         text.push_str(&admin::dead_letter_queue_metrics(dead));
+        text.push_str(&durations::text(&self.durations(&queues).await?, limit));
         Ok(text)
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct Condition {
     starting: bool,
     /// It is new, and has met none of its seeds.
     lacks_seeds: bool,
+    /// ADDJOB answers NOREPL, unless it asks for fewer replicas than the default.
+    lacks_nodes: bool,
     /// What remains of a CLIENT PAUSE.
     paused: Option<Millis>,
     /// Why the AOF cannot be written.
@@ -37,14 +39,15 @@ pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Re
         app.event_loop.call(|_| ()).await?;
         return Ok(Response::text(200, "alive\n"));
     }
-    // Only workers can free the memory, so a load balancer that also serves them must keep a full node.
-    let checks_memory = match request.parameter("exclude").as_deref() {
+    // A load balancer that also serves workers must keep a node that is full or cut off: it still delivers its jobs.
+    let is_for_producers = match request.parameter("exclude").as_deref() {
         None => true,
         Some(b"memory") => false,
         Some(_) => return Err(Response::text(400, "exclude=… can only be memory\n")),
     };
     let mut condition = app.event_loop.call(Server::condition).await?;
-    condition.out_of_memory &= checks_memory;
+    condition.out_of_memory &= is_for_producers;
+    condition.lacks_nodes &= is_for_producers;
     let why = why_not_ready(&condition);
     if why.is_empty() { Ok(Response::text(200, "ready\n")) } else { Err(Response::unavailable(why)) }
 }
@@ -56,7 +59,8 @@ impl Server {
             leaving: self.engine.is_leaving(),
             refused: self.engine.cluster_info().refused,
             starting: self.is_starting(),
-            lacks_seeds: self.engine.lacks_seeds(),
+            lacks_seeds: self.engine.monitoring().lacks_seeds(),
+            lacks_nodes: self.engine.monitoring().lacks_nodes(),
             paused: self.paused_until.map(|until| until.since(self.now)),
             aof_failure: self.aof.failure().map(str::to_owned),
             out_of_memory: self.aof.load.is_none() && self.is_out_of_memory(),
@@ -102,6 +106,10 @@ fn why_not_ready(condition: &Condition) -> String {
     if condition.out_of_memory {
         why.push_str("out of memory: more than 95% of maxmemory is in use\n");
     }
+    // The other reasons explain more, and most of them bring this one with them.
+    if condition.lacks_nodes && why.is_empty() {
+        why.push_str("too few nodes are reachable to replicate a job (default-replicate-min)\n");
+    }
     why
 }
 
@@ -120,6 +128,7 @@ mod tests {
             refused: true,
             starting: true,
             lacks_seeds: true,
+            lacks_nodes: true,
             paused: Some(Millis(1500)),
             aof_failure: Some("disk full".to_owned()),
             out_of_memory: true,

@@ -18,6 +18,7 @@ mod commands;
 mod connection;
 mod dashboard;
 mod deliveries;
+mod durations;
 mod gather;
 mod health;
 mod history;

@@ -11,7 +11,6 @@ use super::response::Response;
 use super::{App, json};
 use crate::bus::internal::Message;
 use crate::command::internal::CommandSpec;
-use crate::engine::HandedJob;
 use crate::engine::internal::{Effect, Input, Request};
 use crate::net::bus::Carrier;
 use crate::net::client::Client;
@@ -20,8 +19,8 @@ use crate::types::{NodeId, Piece, QueueFigures};
 
 /// The most workers in one node's report, and in one response.
 const MAX_WORKERS: usize = 500;
-/// How many of a worker's latest deliveries are checked for a job that is still in flight.
-const DELIVERIES_CHECKED: usize = 16;
+/// How many of a worker's latest deliveries are checked for jobs that are still in flight.
+const DELIVERIES_CHECKED: usize = 256;
 /// How much of a GETJOB's queue names is remembered.
 const MAX_QUEUES: usize = 8;
 const MAX_NAME_LEN: usize = 256;
@@ -88,7 +87,7 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
                 let mut worker = worker.clone();
                 (worker["node"], worker["queues"]) = (report["id"].clone(), json!(queues));
                 if !is_readable(&worker["job"]["queue"]) {
-                    worker["job"] = Value::Null;
+                    (worker["job"], worker["jobs"]) = (Value::Null, 0.into());
                 }
                 workers.push(worker);
             }
@@ -189,16 +188,16 @@ impl Server {
         if !is_waiting && latest.is_none() && about.fetched_queues.is_empty() {
             return None;
         }
-        let job = client.handed.latest_first().take(DELIVERIES_CHECKED).find_map(|(handed, at)| {
-            let job = self.engine.job(&handed.id).filter(|job| job.in_flight)?;
-            let current =
-                HandedJob { id: job.id, nacks: job.nacks, additional_deliveries: job.additional_deliveries };
-            let queue = job.queue.filter(|queue| current == handed && queue.len() <= MAX_NAME_LEN)?;
-            Some((job.id, queue, at))
+        let deliveries = client.handed.latest_first().take(DELIVERIES_CHECKED);
+        let leases: Vec<_> =
+            deliveries.filter(|(handed, _)| self.engine.monitoring().is_leased(handed)).collect();
+        let job = leases.iter().rev().find_map(|(handed, at)| {
+            let queue = self.engine.queue_of(&handed.id).filter(|queue| queue.len() <= MAX_NAME_LEN)?;
+            Some((handed.id, queue, *at))
         });
         // GETJOB is only recorded on nodes whose own dashboard is on.
         let mut queues: Vec<&[u8]> = about.fetched_queues.iter().map(Vec::as_slice).collect();
-        queues.extend(job.as_ref().map(|(_, queue, _)| &**queue).filter(|_| about.fetched_queues.is_empty()));
+        queues.extend(job.as_ref().map(|(_, queue, _)| *queue).filter(|_| about.fetched_queues.is_empty()));
         Some(json!({
             "address": about.peer,
             "name": String::from_utf8_lossy(&about.name[..about.name.len().min(MAX_NAME_LEN)]),
@@ -207,6 +206,7 @@ impl Server {
             "waiting": is_waiting,
             "queues": queues.into_iter().map(json::bytes).collect::<Value>(),
             "last_delivery": latest.map(|(_, at)| self.now.since(at).0),
+            "jobs": leases.len(),
             "job": job.as_ref().map(|(id, queue, at)| json!({
                 "id": String::from_utf8_lossy(&id.text()),
                 "queue": json::bytes(queue),

@@ -89,7 +89,7 @@ impl Server {
             cluster: self.cluster_facts(),
             bus: self.bus.facts(),
             commands: self.operator.stats.used(&names),
-            memory_parts: Some(self.engine.memory_parts()),
+            memory_parts: Some(self.engine.monitoring().memory_parts()),
             spill: Some(self.spill_facts()),
             unmet_seeds: Some(self.engine.unmet_seeds()),
         }

@@ -187,7 +187,7 @@ fn a_refused_tick_is_reported_until_its_job_is_added() {
         net.must(0, "PAUSE q in bcast");
         net.must(0, "CRON SET beat EVERY 2s QUEUE q BODY x");
         net.run(Millis(3000));
-        assert!((0..nodes).any(|place| net.field_of(place, "CRON GET beat", "last-error").is_some()));
+        assert!((0..nodes).all(|place| net.field_of(place, "CRON GET beat", "last-error").is_some()));
         // The other nodes try in turn.
         net.run(Millis(12_000));
         for place in 0..nodes {

@@ -146,14 +146,18 @@ fn piece(store: &Store, cursor: u64, search: Option<&JobSearch<'_>>, reads: &Bod
     }
 }
 
-/// Queues with what they count themselves.
+/// Queues with what they count themselves. Transfers are left out, since the pages of all nodes are added up.
 fn piece_of_queues(store: &Store, first: u64) -> Piece<'static> {
     let first = usize::try_from(first).unwrap_or(usize::MAX);
     let end = first.saturating_add(QUEUES).min(store.queues.slots());
     let queues = (first..end).filter_map(|slot| store.queues.slot(slot));
+    let queues = queues.map(|(id, queue)| {
+        let (jobs_in, jobs_out) = queue.throughput();
+        QueueFigures { jobs_in, jobs_out, ..global::figures_of(store, id, queue) }
+    });
     Piece {
         next: if end < store.queues.slots() { FIRST_QUEUE + end as u64 } else { 0 },
-        queues: queues.map(|(id, queue)| global::figures_of(store, id, queue)).collect(),
+        queues: queues.collect(),
         ..Piece::default()
     }
 }
@@ -245,6 +249,9 @@ fn piece_of_jobs(store: &Store, cursor: u64, search: &JobSearch<'_>, reads: &Bod
 }
 
 /// Completion records. One that does not name its queue is found only by a search of all queues.
+///
+/// Every holder of a job has its record. So that each is counted once, the name of the page's only row lists the fingerprints
+/// of all matches.
 fn piece_of_outcomes(
     store: &Store,
     cursor: u64,
@@ -252,7 +259,7 @@ fn piece_of_outcomes(
     reads: &BodyReads,
 ) -> Piece<'static> {
     let mut told = Vec::new();
-    let (mut matches, mut next) = (0, 0);
+    let (mut matches, mut next, mut fingerprints) = (0, 0, Vec::new());
     for (seen, (place, id, outcome)) in store.outcomes.from(cursor << 2).enumerate() {
         if seen >= OUTCOMES || reads.used_bytes() >= MOST_READ {
             next = FIRST_OUTCOME | place >> 2;
@@ -266,6 +273,7 @@ fn piece_of_outcomes(
             continue;
         }
         matches += 1;
+        fingerprints.extend(place.to_be_bytes());
         let place = (end_of(&outcome.extras).0, id);
         if search.tells(place) {
             told.push((place, &outcome.extras));
@@ -273,7 +281,8 @@ fn piece_of_outcomes(
     }
     keep_first(&mut told, search);
     let jobs = told.into_iter().map(|((_, id), extras)| found_outcome(id, extras));
-    Piece { next, matches, jobs: jobs.collect(), queues: Vec::new() }
+    let row = (matches > 0).then(|| QueueFigures { name: fingerprints.into(), ..QueueFigures::default() });
+    Piece { next, matches, jobs: jobs.collect(), queues: row.into_iter().collect() }
 }
 
 /// What an active job waits for. Only its creator has it down as delayed; while that node is away, its copies are.

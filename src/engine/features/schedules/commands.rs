@@ -47,7 +47,8 @@ impl Schedules {
                 let existed = schedules::known_schedule(store, name).is_some();
                 if existed || store.deletes_unknown_values(name) {
                     let values = SCHEDULE_FIELDS.map(|field| (field.into(), None));
-                    self.update_schedule(store, name, values.into(), out);
+                    let values = values.into_iter().chain(schedules::end_of_refusal(store, name)).collect();
+                    self.update_schedule(store, name, values, out);
                     store.store_policies(out);
                 }
                 Reply::Int(i64::from(existed))
@@ -104,17 +105,15 @@ impl Schedules {
         let date = |time| timing.as_ref().map(|timing| timing.text_of(time));
         let next =
             timing.as_ref().filter(|_| !known.is_paused).and_then(|timing| timing.after(known.settled));
+        let own_refusal = self.plans.get(name).and_then(|plan| plan.refusal).map(|why| why.reason());
+        let refusal = own_refusal.or(schedules::told_refusal(store, name, &known));
         Some(ScheduleDetails {
             name: name.into(),
             is_paused: known.is_paused,
             next: next.and_then(date),
             last: known.last.and_then(|(time, _)| date(time)),
             last_job: known.last.map(|(_, job)| job),
-            schedule: self
-                .plans
-                .get(name)
-                .and_then(|plan| with_error(&known.schedule, plan.refusal?))
-                .unwrap_or(known.schedule),
+            schedule: refusal.and_then(|why| with_error(&known.schedule, why)).unwrap_or(known.schedule),
         })
     }
 }
@@ -138,6 +137,6 @@ fn run_schedule_now(
 }
 
 /// A schedule as CRON GET shows it while its job is refused: with the field `last-error`.
-fn with_error(schedule: &Schedule, why: Refusal) -> Option<Schedule> {
-    Schedule::read(Extras::parse(schedule.bytes())?.with(LAST_ERROR, why.reason().as_bytes()).bytes())
+fn with_error(schedule: &Schedule, why: &str) -> Option<Schedule> {
+    Schedule::read(Extras::parse(schedule.bytes())?.with(LAST_ERROR, why.as_bytes()).bytes())
 }

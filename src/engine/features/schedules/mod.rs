@@ -25,6 +25,10 @@ use crate::engine::store::policy::map::SCHEDULE_FIELDS;
 use crate::types::extras::set_attribute;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
+/// The field that tells all nodes of a refusal: the time that has no job, and the reason. It is not part of the last run,
+/// since a node that is cut off would set that back.
+const REFUSED_FIELD: &[u8] = b"cron-refused";
+
 /// How long the copies of a job may take. Then it is tried again.
 pub(super) const COPIES_TIME: Millis = Millis(5000);
 /// How often a node looks again at a time that has no job yet, though it should.
@@ -230,7 +234,9 @@ impl Schedules {
         let last = last.map_or_else(String::new, |(time, job)| format!(" {} {job}", time.0));
         let run = format!("{}{last}", time.0);
         let [_, _, field] = SCHEDULE_FIELDS;
-        self.update_schedule(store, name, vec![(field.into(), Some(run.into_bytes().into()))], out);
+        let mut values = vec![(field.into(), Some(run.into_bytes().into()))];
+        values.extend(end_of_refusal(store, name));
+        self.update_schedule(store, name, values, out);
     }
 
     /// Sets or deletes fields of a schedule in the whole cluster, and plans its next run.
@@ -251,12 +257,37 @@ impl Schedules {
     }
 
     /// The job of a schedule was refused. It is tried again until it is added.
-    pub(crate) fn schedule_failed(&mut self, name: &[u8], why: Refusal) {
+    pub(crate) fn schedule_failed(
+        &mut self,
+        store: &mut Store,
+        name: &[u8],
+        why: Refusal,
+        out: &mut Effects,
+    ) {
         self.refused += 1;
         if self.plans.get_mut(name).is_some_and(|plan| plan.refusal.replace(why) != Some(why)) {
             tracing::warn!(schedule = %name.escape_ascii(), reason = why.reason(), "the job of a schedule was refused");
         }
+        // Only the first node to be refused tells the others, so that different reasons do not take turns.
+        if let Some(due) = self.plans.get(name).and_then(|plan| plan.due)
+            && known_schedule(store, name).is_some_and(|known| told_refusal(store, name, &known).is_none())
+        {
+            let value = format!("{} {}", due.0, why.reason()).into_bytes();
+            store.change_schedule(name, vec![(REFUSED_FIELD.into(), Some(value.into()))], out);
+        }
     }
+}
+
+/// Why some node could not add the job that is due.
+fn told_refusal<'a>(store: &'a Store, name: &[u8], known: &Known) -> Option<&'a str> {
+    let (value, _) = store.queues.policies.schedule(name, REFUSED_FIELD)?;
+    let (due, reason) = std::str::from_utf8(value).ok()?.split_once(' ')?;
+    (UnixMillis(due.parse().ok()?) > known.settled && !known.is_paused).then_some(reason)
+}
+
+/// The deletion of a schedule's refusal, if it has one.
+fn end_of_refusal(store: &Store, name: &[u8]) -> Option<FieldValue> {
+    store.queues.policies.schedule(name, REFUSED_FIELD).map(|_| (REFUSED_FIELD.into(), None))
 }
 
 fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {

@@ -112,6 +112,9 @@ impl Store {
     /// The lease starts now, so that the job is not queued again before its whole retry period has passed, however long
     /// it had waited.
     fn hand_to_worker(&mut self, index: JobIndex, lease: Option<Millis>, out: &mut Effects) {
+        if self.timing.is_on {
+            self.time_delivery(index);
+        }
         self.set_state(index, Phase::Leased);
         let job = &mut self.jobs[index];
         job.flags.insert(JobFlags::DELIVERED);
@@ -130,7 +133,7 @@ impl Store {
     }
 
     /// The job of a delivery, unless something has happened to it since.
-    fn still_handed(&self, handed: &HandedJob) -> Option<JobIndex> {
+    pub(crate) fn still_handed(&self, handed: &HandedJob) -> Option<JobIndex> {
         self.jobs.find(&handed.id).filter(|index| {
             let job = &self.jobs[*index];
             job.is_in_flight()

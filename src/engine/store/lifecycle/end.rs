@@ -108,7 +108,7 @@ impl Store {
         self.in_phase[job.phase as usize] -= 1;
         self.memory.sub_job(&job);
         if job.is_in_flight() {
-            self.end_flight(job.queue);
+            self.end_flight(index, job.queue);
         }
         if job.queue != QueueId::NONE {
             self.queues.release(job.queue);
@@ -130,6 +130,7 @@ impl Store {
         self.queues.clear();
         self.memory.forget_jobs();
         self.tenants.forget_jobs();
+        self.timing.forget_leases();
         self.in_phase = [0; Phase::ALL.len()];
     }
 

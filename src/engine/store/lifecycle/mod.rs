@@ -105,7 +105,7 @@ impl Store {
             queue.tolerate_excess();
         }
         if cause == Cause::Moved {
-            queue.count_queued_again();
+            queue.count_moved_in();
         } else if let Some(traffic) = &mut queue.traffic {
             traffic.demand.job_added(self.rt.now);
         }
@@ -161,7 +161,7 @@ impl Store {
         self.in_phase[phase as usize] += 1;
         match (before == Phase::Leased, phase == Phase::Leased) {
             (false, true) => self.queues.flight_begins(name),
-            (true, false) => self.end_flight(name),
+            (true, false) => self.end_flight(index, name),
             _ => {}
         }
     }
@@ -214,6 +214,15 @@ impl Store {
         self.tell_that_held_to(self.jobs[index].holders(), index, pause, Counts::NONE, out);
     }
 
+    /// Another node queues a new job of this one. It cannot tell that job from those of a drain, so a leaving node counts it.
+    #[cold]
+    pub(crate) fn count_passed_on(&mut self, index: JobIndex) {
+        let (job, now) = (&self.jobs[index], self.rt.now);
+        if self.nodes.is_leaving() && job.delay.is_zero() && !self.stands_apart(index) {
+            self.queues.open(job.queue, now).count_passed_on();
+        }
+    }
+
     /// How many jobs are in a phase.
     pub(crate) fn count_in(&self, phase: Phase) -> u64 {
         self.in_phase[phase as usize]
@@ -226,7 +235,8 @@ impl Store {
 
     /// A worker has a job of this queue no more. If their number is limited, another one may have one.
     #[inline]
-    fn end_flight(&mut self, name: QueueId) {
+    fn end_flight(&mut self, index: JobIndex, name: QueueId) {
+        self.time_end_of_lease(index, name);
         if self.queues.flight_ends(name) {
             self.ready.push(name);
         }

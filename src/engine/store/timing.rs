@@ -1,0 +1,105 @@
+//! Measures how long jobs wait and run, on nodes that serve metrics.
+//!
+//! A queue's first deliveries in each second are all timed. Beyond those, one in [`STRIDE`] is timed and counted for all of
+//! them, so that a busy queue pays only a countdown per job.
+
+use super::Store;
+use super::slot_map::SlotMap;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::types::{JobDurations, Millis, UnixMillis};
+
+/// Deliveries per queue and second that are all timed.
+const EXACT_PER_SECOND: u32 = 100;
+/// A prime, so that the sample does not keep to one position in workers' batches.
+const STRIDE: u32 = 61;
+
+/// The leases that are being timed on this node.
+#[derive(Debug, Default)]
+pub(crate) struct Timing {
+    pub(crate) is_on: bool,
+    /// When each began, and for how many deliveries it stands.
+    leases: SlotMap<(UnixMillis, u32)>,
+}
+
+impl Timing {
+    /// All jobs are gone.
+    pub(super) fn forget_leases(&mut self) {
+        self.leases = SlotMap::default();
+    }
+}
+
+/// A queue's histograms, and the state of its sampling.
+#[derive(Debug, Default)]
+pub(crate) struct QueueTiming {
+    second_ends: UnixMillis,
+    exact_left: u32,
+    skipped: u32,
+    pub(crate) durations: JobDurations,
+}
+
+impl QueueTiming {
+    /// For how many deliveries this one stands; `None` if it is not timed.
+    #[inline]
+    pub(super) fn sample(&mut self, now: UnixMillis) -> Option<u32> {
+        if now >= self.second_ends {
+            (self.second_ends, self.exact_left) = (now + Millis(1000), EXACT_PER_SECOND);
+        }
+        if self.exact_left > 0 {
+            self.exact_left -= 1;
+            return Some(1);
+        }
+        self.skipped += 1;
+        (self.skipped == STRIDE).then(|| std::mem::take(&mut self.skipped))
+    }
+}
+
+impl Store {
+    /// A job has left its queue for a worker.
+    #[inline(never)]
+    pub(super) fn time_delivery(&mut self, index: JobIndex) {
+        let (job, now) = (&self.jobs[index], self.rt.now);
+        let Some(timing) = self.queues.queue_mut(job.queue).map(|queue| queue.timing_mut()) else { return };
+        let Some(weight) = timing.sample(now) else { return };
+        if (job.nacks, job.additional_deliveries) == (0, 0) {
+            timing.durations.waiting.record(now.since(job.end_of_delay(now)), weight);
+        }
+        self.timing.leases.insert(index, (now, weight));
+    }
+
+    /// The lease of a job has ended, for whatever reason.
+    #[inline]
+    pub(super) fn time_end_of_lease(&mut self, index: JobIndex, name: QueueId) {
+        if self.timing.is_on && self.timing.leases.get(index).is_some() {
+            self.record_running_time(index, name);
+        }
+    }
+
+    /// The queue may have been retired as idle while a long job ran.
+    #[cold]
+    fn record_running_time(&mut self, index: JobIndex, name: QueueId) {
+        let Some((since, weight)) = self.timing.leases.remove(index) else { return };
+        let now = self.rt.now;
+        self.queues.open(name, now).timing_mut().durations.running.record(now.since(since), weight);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_weights_add_up_to_the_deliveries_at_any_rate() {
+        for (per_second, most_timed) in [(1, 60), (100, 6000), (130, 6030), (10_000, 16_000)] {
+            let mut timing = QueueTiming::default();
+            let times = (0..60 * per_second).map(|number| UnixMillis(number * 1000 / per_second));
+            let weights: Vec<u32> = times.filter_map(|now| timing.sample(now)).collect();
+            let counted: u32 = weights.iter().sum();
+            assert_eq!(u64::from(counted + timing.skipped), 60 * per_second);
+            assert!(
+                timing.skipped < STRIDE && weights.len() <= most_timed,
+                "{per_second}: {}",
+                weights.len()
+            );
+        }
+    }
+}

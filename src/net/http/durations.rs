@@ -1,0 +1,27 @@
+//! Chooses the queues that get histograms of their own in `/metrics`.
+
+use std::cmp::Reverse;
+
+use crate::admin;
+use crate::types::JobDurations;
+
+/// A queue's histograms are 26 series, nearly as many as all its other metrics. So fewer queues get them.
+const MAX_QUEUES: usize = 100;
+
+/// The histograms of at most `limit` queues, those with the most deliveries, and the sum of the others.
+pub(super) fn text(queues: &[(Box<[u8]>, JobDurations)], limit: usize) -> String {
+    let (mut named, mut rest) = (Vec::new(), None::<JobDurations>);
+    for (name, durations) in queues {
+        match admin::is_fit_for_label(name) {
+            Some(name) => named.push((name, durations)),
+            None => rest.get_or_insert_default().add(durations),
+        }
+    }
+    let limit = limit.min(MAX_QUEUES);
+    if named.len() > limit {
+        named.select_nth_unstable_by_key(limit, |(name, queue)| (Reverse(queue.waiting.count()), *name));
+        named.drain(limit..).for_each(|(_, queue)| rest.get_or_insert_default().add(queue));
+    }
+    named.sort_unstable_by_key(|(name, _)| *name);
+    admin::duration_metrics(&named, rest.as_ref())
+}
