@@ -66,7 +66,7 @@ await test('JSON is indented and keeps its digits', `${proxied}#queue=shop.json`
 });
 
 await test('a queue shows its policy, bindings and workers', `${proxied}#queue=shop.mail&policy`, async ({ texts, click, waitFor }) => {
-  assert.deepEqual(await texts('#policy td'), ['retry', '20m', 'set for shop.*']);
+  assert.deepEqual(await texts('#policy td'), ['retry', '20m', 'set for shop.*', 'Edit']);
   assert.deepEqual(await texts('#bindings td'), ['shop.events', 'shop.mail', 'total>100']);
   await click('#tabs a[href$="&workers"]');
   await waitFor('#workers td.name');

@@ -49,6 +49,7 @@ mod http_arguments;
 mod http_connections;
 mod http_dashboard;
 mod http_figures;
+mod http_forms;
 mod leaks;
 mod lifetime;
 mod logs;

@@ -6,6 +6,8 @@ use std::process::{Child, Command};
 
 use disque::resp::Value;
 
+use crate::http::Http;
+use crate::http_figures::fetch;
 use crate::support::{Scratch, Server, free_port, skip_without};
 use crate::tools::wait_until;
 
@@ -147,4 +149,38 @@ fn a_tenant_uses_the_dashboard_directly_and_behind_nginx() {
         drop(connection.run(&format!("ADDJOB shop.later job-{number} 0 DELAY {}", 3600 + number)))
     });
     run_script("tenant.mjs", &[&url, &proxy.url("127.0.0.1")], 7);
+}
+
+#[test]
+fn the_dashboard_shows_a_known_workload_on_three_nodes() {
+    let nodes = Http::cluster::<3>(&["--http-page", "yes"]);
+    let [mut producer, mut first, mut second] = nodes.each_ref().map(|node| node.server.connect());
+    producer.run("PAUSE closed in BCAST");
+    producer.run("CRON SET blocked EVERY 1s QUEUE closed BODY x");
+    producer.run("CRON SET report @yearly QUEUE reports BODY all TTL 2h PRIORITY 3");
+    // These jobs are all fetched at other nodes.
+    producer.run(&format!("ADDJOBS mail 0 KEEP 1h RETRY 1h BODIES {}", "x ".repeat(66)));
+    first.run("CLIENT SETNAME host-a:41");
+    second.run("CLIENT SETNAME host-a:41");
+    fetch(&mut first, "mail");
+    for _ in 0..60 {
+        let id = fetch(&mut first, "mail");
+        first.run(&format!("ACKJOB {id}"));
+    }
+    let python =
+        "Traceback (most recent call last):\n  File \"mail.py\", line 3\n    send(job)\nKeyError: 'to'\n";
+    let node = "TypeError: no address\n    at send (mail.js:3:9)";
+    for (fate, error) in [(&["DELAY", "1h"][..], python), (&["DELAY", "2h"], node), (&["DEAD"], python)] {
+        let id = fetch(&mut first, "mail");
+        first.send(&[&["NACK", &id, "REASON", error], fate].concat());
+        assert_eq!(first.reply(), Value::Int(1));
+    }
+    fetch(&mut first, "mail");
+    fetch(&mut second, "mail");
+    producer.run("ADDJOBS mail 0 BODIES a b c d");
+    producer.run("ADDJOB mail later 0 DELAY 1h");
+    producer.run("CLIENT SETNAME host-b:7");
+    producer.send(&["GETJOB", "FROM", "other"]);
+    let urls = nodes.each_ref().map(|node| format!("http://127.0.0.1:{}/", node.port));
+    run_script("cluster.mjs", &urls.each_ref().map(String::as_str), 9);
 }

@@ -13,7 +13,7 @@ use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
 use super::session::Session;
-use super::{App, access, json, policy, schedules};
+use super::{App, access, edits, json, policy, schedules};
 use crate::engine::JobStates;
 use crate::net::server::Server;
 use crate::resp::Reply;
@@ -41,6 +41,8 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
     script!("page.js"),
     script!("charts.js"),
+    script!("fields.js"),
+    script!("forms.js"),
     script!("jobs.js"),
     script!("json.js"),
     script!("nodes.js"),
@@ -99,6 +101,9 @@ pub(super) async fn respond(
         "/api/pause" => act(request, caller, app, json::pause, json::PAUSE_USAGE).await?,
         "/api/order" => act(request, caller, app, json::bulk_operation, json::BULK_USAGE).await?,
         "/api/schedule" => act(request, caller, app, schedules::action, schedules::USAGE).await?,
+        "/api/add-job" => act(request, caller, app, edits::add_job, edits::JOB_USAGE).await?,
+        "/api/set-policy" => act(request, caller, app, edits::set_policy, edits::POLICY_USAGE).await?,
+        "/api/set-schedule" => act(request, caller, app, edits::set_schedule, edits::SCHEDULE_USAGE).await?,
         _ => return Ok(None),
     };
     Ok(Some(Response::json(&value)))
@@ -115,6 +120,9 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
         "topics": may_view("/api/topics"),
         "workers": may_view("/api/workers"),
         "schedules": may_view("/api/schedules"),
+        "add_job": caller.check_command("addjob").is_ok(),
+        "set_policy": caller.check_command("qconf|set").is_ok(),
+        "set_schedule": caller.check_command("cron|set").is_ok(),
     });
     Ok(overview)
 }
@@ -234,7 +242,12 @@ async fn act(
     access::check_same_origin(request)?;
     let text = request.json_text().map_err(|why| Response::text(400, why))?;
     let words = parse(&text).ok_or_else(|| Response::text(400, usage))?;
-    let command = shell_words(&words);
+    // Bodies stay out of the log.
+    let command = shell_words(match &words[0][..] {
+        b"ADDJOB" => &words[..2],
+        b"CRON" => &words[..3],
+        _ => &words[..],
+    });
     tracing::info!(command, peer = %caller.peer, "the dashboard runs a command");
     let failed = |(code, why)| Response::text(code, why);
     let mut session = Session::open(caller, app).await.map_err(failed)?;
@@ -246,7 +259,11 @@ async fn act(
             let code = if text.starts_with(b"NOPERM ") { 403 } else { 400 };
             Err(Response::text(code, String::from_utf8_lossy(&text)))
         }
-        _ if words[0] == b"CRON" => Ok(json!({})),
+        _ if words[0] == b"CRON" || words[0] == b"QCONF" => Ok(json!({})),
+        reply if words[0] == b"ADDJOB" => {
+            let id = reply.elements().and_then(<[Reply]>::first).unwrap_or(&reply);
+            Ok(json!({ "id": id.bytes().map(String::from_utf8_lossy) }))
+        }
         Reply::Integer(jobs) => Ok(json!({ "jobs": jobs })),
         reply => Ok(json!({ "state": reply.bytes().map(String::from_utf8_lossy) })),
     }

@@ -13,8 +13,8 @@ use super::gather::Overview;
 use super::history::{Chart, Point};
 use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
-use crate::types::extras::{ENDED, ExtraKind, ExtraRow, KEY_MARK_LEN, Pairs};
-use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis};
+use crate::types::extras::{ENDED, ExtraKind, ExtraRow, KEY_MARK_LEN, LAST_ERROR, Pairs};
+use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis, error_text};
 
 /// How much of a body is told.
 const BODY_SHOWN: usize = 64 * 1024;
@@ -177,6 +177,7 @@ fn job(found: &FoundJob<'_>) -> Value {
         "additional_deliveries": job.additional_deliveries,
         "size": found.size,
         "body": bytes(start_of(job.body.bytes())),
+        "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),
         "extras": extras.collect::<Vec<_>>(),
     })
 }

@@ -19,6 +19,7 @@ mod connection;
 mod dashboard;
 mod deliveries;
 mod durations;
+mod edits;
 mod gather;
 mod health;
 mod history;

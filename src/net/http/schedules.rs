@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::response::Response;
-use super::{App, json as shown};
+use super::{App, edits, json as shown};
 use crate::engine::{JobDetails, ScheduleDetails};
-use crate::types::extras::{ENDED, RESULT};
+use crate::types::extras::{ENDED, LAST_ERROR, RESULT};
 
 pub(super) const USAGE: &str = "the body is {\"name\": …, \"action\": \"run\", \"pause\" or \"resume\"}\n";
 
@@ -38,6 +38,9 @@ fn row(details: &ScheduleDetails, job: Option<&JobDetails>) -> Value {
         "schedule": told("schedule"),
         "tz": told("tz"),
         "queue": told("queue"),
+        "body": told("body"),
+        "options": edits::options_of(&details.schedule),
+        "error": details.schedule.extras().get(LAST_ERROR).map(shown::bytes),
         "paused": details.is_paused,
         "next": details.next,
         "last": details.last,

@@ -1,10 +1,11 @@
 // Jobs of all nodes: lists of those in one state, and one job with all that is known of it.
 
+import { fieldRows, moment } from './fields.js';
 import { prettyPrint } from './json.js';
 import { orderButtons, pauseButtons } from './orders.js';
 import { cards, pauseWords } from './queues.js';
 import * as selection from './selection.js';
-import { ask, clock, coded, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
+import { ask, coded, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
 
 const SHOWN = 50;
 const MOST = 500;
@@ -40,7 +41,7 @@ function when(job, now) {
     case 'retrying': return `retry in ${span(left)}`;
     case 'working': return job.retry === 0 ? `for ${span(past)} at most` : left > 0 ? `${span(left)} left` : 'lease expired';
     case 'done': return `${extra(job, 'ended') ?? 'ended'} ${span(past)} ago`;
-    default: return `${span(past)} ago`;
+    default: return `${letterOf(job) === undefined ? '' : 'dead-lettered '}${span(past)} ago`;
   }
 }
 
@@ -98,14 +99,14 @@ export function draw({ now, matches, jobs }, queue, nodes, lines, mayUseAllQueue
 }
 
 function row(job, now) {
-  const tries = job.nacks + job.additional_deliveries;
+  const tries = Number(letterOf(job)?.deliveries ?? job.nacks + job.additional_deliveries);
   const about = [];
   const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
   if (view.queue === null && queue !== null) about.push(make('span', { class: 'queue' }, shown(queue)));
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
   if (extra(job, 'progress') !== undefined) about.push(make('span', {}, shown(extra(job, 'progress')).slice(0, 200)));
-  const error = extra(job, 'last-error') ?? letterOf(job)?.reason;
-  if (error !== undefined) about.push(make('span', { class: 'bad' }, shown(error).split('\n').at(-1).slice(0, 200)));
+  const error = job.error || letterOf(job)?.reason;
+  if (error !== undefined) about.push(make('span', { class: 'bad' }, shown(error).slice(0, 200)));
   if (extra(job, 'key') !== undefined) about.push(make('span', { class: 'soft' }, `key ${shown(extra(job, 'key'))}`));
   // Traces are for machines; the job itself shows them.
   const attributes = (extra(job, 'attributes') ?? []).filter(([name]) => name !== 'traceparent' && name !== 'tracestate');
@@ -158,12 +159,12 @@ export async function open(codedId) {
 
 function drawOne(job, nodes, now) {
   const pairs = [
-    ['State', `${job.state}, ${when(job, now)}`],
+    ['State', letterOf(job) !== undefined && job.state === 'waiting' ? 'dead' : `${job.state}, ${when(job, now)}`],
     ['Replicas', nodes.map(([node, state]) => `${node.slice(0, 8)} ${state}`).join(', ')],
   ];
   if (job.queue !== null) {
     pairs.push(
-      ['Created', `${clock(job.created)}, ${span(Math.max(0, now - job.created))} ago`],
+      [letterOf(job) === undefined ? 'Created' : 'Dead-lettered', moment(job.created, now)],
       ['Redeliveries', `${job.nacks} after NACK, ${job.additional_deliveries} for other reasons`],
       ['Retry', job.retry === 0 ? 'never: at most once' : span(job.retry)],
       ['Expires in', span(Math.max(0, job.expires - now))],
@@ -172,15 +173,18 @@ function drawOne(job, nodes, now) {
   if (job.delay > 0) pairs.push(['Delay', span(job.delay)]);
   for (const [name, value] of job.extras) {
     if (name === 'last-error' || name === 'result') continue;
-    const text = Array.isArray(value) ? value.map(([name, value]) => `${shown(name)} = ${shown(value)}`).join(', ') : typeof value === 'number' ? (name === 'ended-at' ? clock(value) : name === 'priority' || name === 'max-deliveries' ? String(value) : span(value)) : shown(value);
-    pairs.push([name[0].toUpperCase() + name.slice(1).replace('-', ' '), text]);
+    pairs.push(...fieldRows(name, value, now));
   }
   const list = make('dl', { class: 'facts' });
   for (const [name, value] of pairs) list.append(make('dt', {}, name), make('dd', {}, value));
   const parts = [make('p', { class: 'mono id' }, job.id), list];
-  for (const [name, title] of [['last-error', 'Last error'], ['result', 'Result']]) {
-    if (extra(job, name) !== undefined) parts.push(make('h3', {}, title), make('pre', { tabindex: '0' }, shownBody(extra(job, name))));
+  const error = extra(job, 'last-error');
+  if (error !== undefined) {
+    // The server cuts long errors, perhaps inside a character. The rest is still text.
+    const text = typeof error === 'string' ? prettyPrint(error) : shown(error).replaceAll('\\x0a', '\n');
+    parts.push(make('h3', {}, 'Last error'), make('pre', { tabindex: '0', class: text.trim().includes('\n') ? 'trace' : '' }, text));
   }
+  if (extra(job, 'result') !== undefined) parts.push(make('h3', {}, 'Result'), make('pre', { tabindex: '0' }, shownBody(extra(job, 'result'))));
   if (job.queue !== null) {
     const told = length(job.body);
     const note = told < job.size ? `, the first ${size(told)}` : typeof job.body === 'string' ? '' : ', binary';

@@ -36,7 +36,7 @@ export function question(text, verb, act) {
 
 let forgetting;
 /** Says for a while what was done. */
-function tell(text) {
+export function tell(text) {
   clearTimeout(forgetting);
   el('told').textContent = text;
   forgetting = setTimeout(() => { el('told').textContent = ''; }, 15000);

@@ -1,17 +1,20 @@
 // The page of the cluster: where one is, what is asked for every two seconds, the nodes, and what holds for all views.
 
 import * as charts from './charts.js';
+import { addJob, editSchedule } from './forms.js';
 import * as jobs from './jobs.js';
 import * as nodes from './nodes.js';
 import { PERIOD } from './plots.js';
 import * as policy from './policy.js';
 import * as queues from './queues.js';
 import * as schedules from './schedules.js';
-import { ask, coded, count, counted, el, make, shown, size } from './words.js';
+import { ask, coded, count, counted, decoded, el, make, shown, size } from './words.js';
 import * as workers from './workers.js';
 
 const seen = { overview: null, lines: null, linesOf: null, linesAt: 0 };
 let place = 'queues';
+/** The automatic refresh is off. Links and actions still load what they show. */
+let isPaused = false;
 /** The address of the view behind the job dialog. */
 let behind = '#';
 
@@ -112,14 +115,15 @@ async function look() {
     if (figures !== null) {
       drawTabs(inQueue ? figures.queue : figures.totals);
       if (place === 'queues') queues.draw(figures, back);
-      if (place === 'schedules') schedules.draw(list, figures.now, look);
+      if (place === 'schedules') schedules.draw(list, figures.now, look, overview.may.set_schedule);
       if (place === 'jobs') jobs.draw(list, inQueue ? figures.queue : null, figures.nodes, back, overview.may.all_queues);
       if (place === 'workers') workers.draw(list, jobs.view.queue);
       if (place === 'topics') policy.drawTopics(list);
-      if (place === 'policy') policy.draw(list, jobs.view.queue);
+      if (place === 'policy') policy.draw(list, jobs.view.queue, overview.may.set_policy ? look : null);
     }
-    el('state').textContent = '';
-    el('state').className = '';
+    el('add-job').hidden = !overview.may.add_job;
+    el('add-schedule').hidden = !overview.may.set_schedule;
+    showAge();
     document.body.dataset.looked = 'yes';
   } catch (error) {
     if (mine !== looking) return;
@@ -130,8 +134,22 @@ async function look() {
 }
 async function lookOn() {
   // A page that nobody sees asks once, and then rests.
-  if (!document.hidden || seen.overview === null) await look();
+  if (!(document.hidden || isPaused) || seen.overview === null) await look();
   setTimeout(lookOn, PERIOD);
+}
+
+function showAge() {
+  el('state').textContent = isPaused && seen.overview ? `Showing data from ${new Date(seen.overview.now).toLocaleTimeString()}` : '';
+  el('state').className = '';
+}
+function toggleRefresh() {
+  isPaused = !isPaused;
+  el('refresh').textContent = isPaused ? 'Resume refresh' : 'Pause refresh';
+  el('refresh').setAttribute('aria-pressed', String(isPaused));
+  if (!isPaused) return look();
+  // An answer that is under way must not change what the user wants to read.
+  if (seen.overview !== null) looking += 1;
+  showAge();
 }
 
 // ---- Keys and theme ---------------------------------------------------------------------------------------------------
@@ -159,6 +177,7 @@ document.addEventListener('keydown', (event) => {
   if (typing && event.key === 'Escape') return event.target.blur();
   if (!typing && event.key === '/') { event.preventDefault(); finder().focus(); }
   else if (!typing && event.key === 'j') { event.preventDefault(); location.hash = '#state=waiting'; el('jobs-find').focus(); }
+  else if (!typing && event.key === 'p') toggleRefresh();
   else if (!typing && event.key === 't') nextTheme();
   else if (event.key === 'ArrowDown' || event.key === 'ArrowUp') {
     const rows = Array.from(document.querySelectorAll(place === 'jobs' ? '#jobs a' : '#queues tbody td.name a'));
@@ -174,7 +193,10 @@ el('detail').addEventListener('close', () => {
   if (parts().job !== undefined) location.hash = place === 'jobs' ? jobs.address(jobs.view.state, jobs.view.find) : behind;
 });
 el('theme').addEventListener('click', nextTheme);
-document.addEventListener('visibilitychange', () => { if (!document.hidden) look(); });
+el('refresh').addEventListener('click', toggleRefresh);
+el('add-job').addEventListener('click', () => addJob(decoded(jobs.view.queue ?? ''), look));
+el('add-schedule').addEventListener('click', () => editSchedule(null, look));
+document.addEventListener('visibilitychange', () => { if (!document.hidden && !isPaused) look(); });
 addEventListener('hashchange', follow);
 
 setTheme(THEMES.includes(savedTheme()) ? savedTheme() : 'system');

@@ -1,5 +1,7 @@
 // A queue's policy and bindings, and the traffic of topics.
 
+import { button, editPolicy } from './forms.js';
+import { post, question } from './orders.js';
 import { remember, speed } from './plots.js';
 import { cell, fill, queueLink, setText } from './tables.js';
 import { coded, count, counted, decoded, make, rate, shown } from './words.js';
@@ -22,20 +24,51 @@ export const path = (queue) => `api/policy?name=${queue}`;
  */
 const filterCell = (filter) => (filter === '' ? cell('filter', 'soft', 'all jobs') : cell('filter', 'mono wrap', shown(filter)));
 
+/** @typedef {{ field: string, value: Name, source: Name }} PolicyField */
+
 /**
- * @param {{ fields: { field: string, value: Name, source: Name }[], bindings: { topic: Name, queue: Name, filter: Name }[] }} policy
- * @param {string} queue Percent-encoded.
+ * Setting `purged-until` deletes jobs, which the job list does after a confirmation.
+ * @param {PolicyField} row
+ * @returns {boolean}
  */
-export function draw({ fields, bindings }, queue) {
-  setText('policy-title', `Policy of ${shown(decoded(queue))}`);
-  const set = fields.filter(({ source }) => source !== 'default');
-  const example = make('code', {}, 'QCONF SET');
-  fill('policy', set.map(({ field, value, source }) =>
-    make('tr', {}, cell('', 'name', field), cell('', 'mono', shown(value)), cell('', 'soft', shown(source)))),
-  'All fields have their defaults. ', example, ' changes them.');
-  const defaults = fields.filter(({ source }) => source === 'default');
-  document.getElementById('defaults')?.replaceChildren(...defaults.map(({ field, value }) =>
-    make('div', {}, make('dt', {}, field), make('dd', { class: 'mono' }, shown(value)))));
+const isEditable = ({ field }) => field !== 'purged-until';
+
+/**
+ * Edit, and Reset for a value that the queue does not inherit from a prefix.
+ * @param {Name} queue
+ * @param {PolicyField} row
+ * @param {() => void} refresh
+ * @returns {Element[]}
+ */
+function policyButtons(queue, row, refresh) {
+  const reset = () => question(`Remove the ${row.field} of ${shown(queue)} on all nodes? A prefix's value or the default then applies.`, 'Reset', async () => {
+    await post('api/set-policy', { queue, field: row.field, value: null });
+    refresh();
+    return `${shown(queue)}: ${row.field} is reset.`;
+  });
+  const isOwn = shown(row.source) === `set for ${shown(queue)}`;
+  return [button('Edit', `edit-${row.field}`, () => editPolicy(queue, row, refresh)), ...(isOwn ? [button('Reset', `reset-${row.field}`, reset)] : [])];
+}
+
+/**
+ * @param {{ fields: PolicyField[], bindings: { topic: Name, queue: Name, filter: Name }[] }} policy
+ * @param {string} queue Percent-encoded.
+ * @param {(() => void) | null} refresh Null for a user who may not change policies.
+ */
+export function draw({ fields, bindings }, queue, refresh) {
+  const name = decoded(queue);
+  setText('policy-title', `Policy of ${shown(name)}`);
+  fill('policy', fields.filter(({ source }) => source !== 'default').map((row) =>
+    make('tr', {}, cell('', 'name', row.field), cell('', 'mono', shown(row.value)), cell('', 'soft', shown(row.source)),
+      cell('', 'buttons', ...(refresh && isEditable(row) ? policyButtons(name, row, refresh) : [])))),
+  `All fields have their defaults.${refresh ? ' Click a value below to change it.' : ''}`);
+  const defaults = document.getElementById('defaults');
+  const focused = defaults?.querySelector(':focus')?.getAttribute('data-action');
+  defaults?.replaceChildren(...fields.filter(({ source }) => source === 'default').map((row) => {
+    const value = refresh && isEditable(row) ? button(shown(row.value), `edit-${row.field}`, () => editPolicy(name, row, refresh)) : shown(row.value);
+    return make('div', {}, make('dt', {}, row.field), make('dd', { class: 'mono' }, value));
+  }));
+  Array.from(defaults?.querySelectorAll('button') ?? []).find((element) => element.dataset.action === focused)?.focus();
   fill('bindings', bindings.map((binding) =>
     make('tr', {}, cell('topic', '', queueLink(binding.topic)), cell('queue', '', queueLink(binding.queue)), filterCell(binding.filter))),
   'This queue is neither a topic nor bound to one.');

@@ -1,8 +1,10 @@
 // Schedules: when each adds its next job, what came of the last one, and what can be done about it.
 
+import { button as formButton, editSchedule } from './forms.js';
 import { post, question } from './orders.js';
 import { addressOf } from './queues.js';
-import { coded, el, make, shown, span } from './words.js';
+import { fill } from './tables.js';
+import { coded, make, shown, span } from './words.js';
 
 export const path = 'api/schedules';
 
@@ -12,17 +14,20 @@ const DEEDS = {
   resume: ['Resume', (name) => `Resume the schedule ${name}?`],
 };
 
-export function draw({ schedules }, now, after) {
-  if (el('schedules').matches(':focus-within')) return;
-  const rows = schedules.map((schedule) => row(schedule, now, after));
-  if (rows.length === 0) {
-    const example = make('code', {}, 'disque CRON SET nightly "0 3 * * *" QUEUE reports BODY all');
-    rows.push(make('tr', { class: 'empty' }, make('td', { colspan: '6' }, 'There are no schedules. This creates one: ', example)));
-  }
-  el('schedules').tBodies[0].replaceChildren(...rows);
+export function draw({ schedules }, now, after, mayEdit) {
+  const example = make('code', {}, 'disque CRON SET nightly "0 3 * * *" QUEUE reports BODY all');
+  fill('schedules', schedules.map((schedule) => row(schedule, now, after, mayEdit)), 'There are no schedules. This creates one: ', example);
 }
 
-function row(schedule, now, after) {
+function nextRun({ paused, next, error }, now) {
+  if (paused) return make('span', { class: 'badge warn' }, 'paused');
+  if (next === null) return '–';
+  const left = Date.parse(next) - now;
+  const text = left >= 0 ? `in ${span(left)}` : left > -1000 ? 'now' : `${span(-left)} late`;
+  return make('span', { title: next, class: error === null ? '' : 'bad' }, text);
+}
+
+function row(schedule, now, after, mayEdit) {
   const name = shown(schedule.name);
   const cell = (label, content, kind = '') => make('td', { 'data-label': label, class: kind }, content);
   const deeds = schedule.paused ? ['run', 'resume'] : ['run', 'pause'];
@@ -36,15 +41,16 @@ function row(schedule, now, after) {
     }));
     return button;
   });
-  const next = schedule.paused ? make('span', { class: 'badge warn' }, 'paused') : schedule.next === null ? '–' : `in ${span(Math.max(0, schedule.next - now))}`;
+  if (mayEdit) buttons.push(formButton('Edit', 'edit', () => editSchedule(schedule, after)));
+  const refusal = schedule.error === null ? [] : [make('div', { class: 'bad' }, `Refused: ${shown(schedule.error)}`)];
   const ended = schedule.ended === null ? schedule.state : shown(schedule.ended);
-  const last = schedule.last === null ? '–' : make('a', schedule.job === null ? {} : { href: `#job=${coded(schedule.job)}` }, `${span(Math.max(0, now - schedule.last))} ago${ended ? `, ${ended}` : ''}`);
+  const last = schedule.last === null ? '–' : make('a', schedule.job === null ? {} : { href: `#job=${coded(schedule.job)}` }, `${span(Math.max(0, now - Date.parse(schedule.last)))} ago${ended ? `, ${ended}` : ''}`);
   const when = `${shown(schedule.schedule ?? '')}${schedule.tz === null || schedule.tz === undefined ? '' : ` ${shown(schedule.tz)}`}`;
   return make('tr', {},
-    make('td', { class: 'name', title: name }, name),
+    make('td', { class: 'name wrap', title: name }, name, ...refusal),
     cell('schedule', make('span', { class: 'mono' }, when)),
     cell('queue', schedule.queue === null ? '–' : make('a', { href: addressOf(schedule.queue) }, shown(schedule.queue))),
-    cell('next', next, 'number'),
+    cell('next', nextRun(schedule, now), 'number'),
     cell('last', last, 'number'),
     make('td', { class: 'buttons' }, ...buttons));
 }

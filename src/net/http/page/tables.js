@@ -25,14 +25,14 @@ export function queueLink(name) {
 }
 
 /**
- * Replaces a table's rows, and keeps the keyboard focus on the same link.
+ * Replaces a table's rows, and keeps the keyboard focus on the same link or button.
  * @param {string} id
  * @param {Element[]} rows
  * @param {...(string | Element)} whenEmpty
  */
 export function fill(id, rows, ...whenEmpty) {
   const table = /** @type {HTMLTableElement} */ (document.getElementById(id));
-  const links = () => Array.from(table.querySelectorAll('a'));
+  const links = () => /** @type {HTMLElement[]} */ (Array.from(table.querySelectorAll('a, button')));
   const focused = links().findIndex((link) => link === document.activeElement);
   const empty = make('tr', { class: 'empty' }, make('td', { colspan: table.rows[0].cells.length }, ...whenEmpty));
   table.tBodies[0].replaceChildren(...(rows.length > 0 ? rows : [empty]));

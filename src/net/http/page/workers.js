@@ -1,11 +1,11 @@
-// The connections of all nodes that fetch jobs.
+// The connections of all nodes that fetch jobs. Those with the same name are one worker.
 
 import { cell, fill, queueLink, setText } from './tables.js';
 import { coded, count, counted, decoded, make, shown, span } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 /**
- * @typedef {object} Worker Durations are in milliseconds.
+ * @typedef {object} Connection Durations are in milliseconds.
  * @property {string} node
  * @property {string} address
  * @property {string} name
@@ -14,7 +14,8 @@ import { coded, count, counted, decoded, make, shown, span } from './words.js';
  * @property {boolean} waiting
  * @property {Name[]} queues
  * @property {number | null} last_delivery
- * @property {{ id: string, queue: Name, for: number } | null} job Its latest job that is still in flight.
+ * @property {{ id: string, queue: Name, for: number } | null} job Its oldest job in flight.
+ * @property {number} [jobs] How many it has. Older nodes do not say.
  */
 
 /**
@@ -24,33 +25,54 @@ import { coded, count, counted, decoded, make, shown, span } from './words.js';
 export const path = (queue) => (queue === null ? 'api/workers' : `api/workers?queue=${queue}`);
 
 /**
- * @param {Worker} worker
- * @returns {Element}
+ * @param {Connection[]} connections
+ * @returns {Connection[][]} Sorted by name.
  */
-function row(worker) {
-  const { job } = worker;
-  const queues = worker.queues.flatMap((queue) => [', ', queueLink(queue)]).slice(1);
-  return make('tr', {},
-    cell('', 'name', worker.name || worker.address),
-    cell('', job ? 'good' : 'soft', job ? 'busy' : worker.waiting ? 'waiting' : 'idle'),
-    cell('queues', 'wrap', ...(queues.length > 0 ? queues : ['–'])),
-    cell('job', '', job ? make('a', { href: `#job=${coded(job.id)}` }, `${shown(job.queue)}, for ${span(job.for)}`) : '–'),
-    cell('last delivery', 'number', worker.last_delivery === null ? '–' : `${span(worker.last_delivery)} ago`),
-    cell('address', 'mono', worker.address),
-    cell('user', '', shown(worker.user ?? 'default')),
-    cell('node', 'mono', worker.node.slice(0, 8)),
-    cell('connected', 'number', span(worker.connected)));
+function byName(connections) {
+  /** @type {Map<string, Connection[]>} */
+  const workers = new Map();
+  connections.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }) || a.address.localeCompare(b.address));
+  for (const connection of connections) {
+    const key = JSON.stringify(connection.name ? [connection.name, connection.user] : [connection.node, connection.address]);
+    workers.set(key, [...(workers.get(key) ?? []), connection]);
+  }
+  return Array.from(workers.values());
 }
 
 /**
- * @param {{ workers: Worker[], truncated: boolean, silent: number }} list
+ * @param {Connection[]} connections Those of one worker.
+ * @returns {Element}
+ */
+function row(connections) {
+  const [{ name, address, user }] = connections;
+  const [job] = connections.flatMap((connection) => connection.job ?? []).sort((a, b) => b.for - a.for);
+  const jobs = connections.reduce((sum, connection) => sum + (connection.jobs ?? Number(connection.job !== null)), 0);
+  const state = jobs > 1 ? `busy, ${count(jobs)} jobs` : job ? 'busy' : connections.some(({ waiting }) => waiting) ? 'waiting' : 'idle';
+  const names = new Map(connections.flatMap(({ queues }) => queues.map((queue) => [coded(queue), queue])));
+  const queues = Array.from(names.values()).flatMap((queue) => [', ', queueLink(queue)]).slice(1);
+  const deliveries = connections.flatMap((connection) => connection.last_delivery ?? []);
+  const addresses = make('span', { title: connections.map((connection) => connection.address).join('\n') }, count(connections.length));
+  return make('tr', {},
+    cell('', 'name', make('span', { title: name }, name || address)),
+    cell('', job ? 'good' : 'soft', state),
+    cell('queues', 'wrap', ...(queues.length > 0 ? queues : ['–'])),
+    cell('job', '', job ? make('a', { href: `#job=${coded(job.id)}` }, `${shown(job.queue)}, for ${span(job.for)}`) : '–'),
+    cell('last delivery', 'number', deliveries.length === 0 ? '–' : `${span(Math.min(...deliveries))} ago`),
+    cell('connections', 'mono', connections.length === 1 ? address : addresses),
+    cell('user', '', shown(user ?? 'default')),
+    cell('node', 'mono wrap', Array.from(new Set(connections.map(({ node }) => node.slice(0, 8)))).join(', ')),
+    cell('connected', 'number', span(Math.max(...connections.map(({ connected }) => connected)))));
+}
+
+/**
+ * @param {{ workers: Connection[], truncated: boolean, silent: number }} list
  * @param {string | null} queue Percent-encoded.
  */
-export function draw({ workers, truncated, silent }, queue) {
+export function draw({ workers: connections, truncated, silent }, queue) {
   setText('workers-title', queue === null ? 'Workers' : `Workers of ${shown(decoded(queue))}`);
-  workers.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }) || a.address.localeCompare(b.address));
+  const workers = byName(connections);
   fill('workers', workers.map(row), 'No worker is connected. A connection is listed once it has sent GETJOB.');
-  const busy = workers.filter((worker) => worker.job !== null).length;
+  const busy = workers.filter((worker) => worker.some(({ job }) => job !== null)).length;
   const summary = `${truncated ? 'The first ' : ''}${counted(workers.length, 'worker')}, ${count(busy)} busy`;
   setText('workers-shown', silent > 0 ? `${summary}. ${counted(silent, 'node')} did not report.` : summary);
 }
