@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -123,6 +124,10 @@ class AsyncWire:
                 raise ConnectionFailed(f"no reply in {request.limit:g} s" if is_late else str(error)) from None
             finally:
                 deadline.cancel()
+
+    async def call(self, function: Callable[[], object]) -> object:
+        result = function()
+        return await result if inspect.isawaitable(result) else result
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, TypedDict
 
@@ -25,6 +26,9 @@ LONGEST_WAIT = 30.0
 SHARED_WAIT = 1.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
+
+#: The job ID, token, node and progress of a worker's renewal, which an override of `Disque.working` does not pass on.
+renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = ContextVar("renewal", default=None)
 
 
 class AddOptions(TypedDict, total=False):
@@ -211,6 +215,8 @@ class Core:
     def working(
         self, id: str, lease: float | None, token: int = 0, node: Address | None = None, progress: str | None = None
     ) -> Call[float]:
+        if (current := renewal.get()) and current[0] == id:
+            token, node, progress = current[1], current[2], current[3] if progress is None else progress
         words: list[Word] = ["WORKING", id, *_fence(token)]
         words += ["FOR", duration(lease)] if lease is not None else []
         words += ["PROGRESS", progress] if progress is not None else []

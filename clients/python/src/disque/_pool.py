@@ -20,7 +20,7 @@ Exchange = Callable[[Sequence[Request]], Call[None]]
 
 
 class Wire(Protocol):
-    """The I/O of a client. A `Call` can also yield `open`, `exchange`, `submit` and `sleep`, which may wait."""
+    """The I/O of a client. A `Call` can also yield `open`, `exchange`, `submit`, `call` and `sleep`, which may wait."""
 
     def pipeline(self, exchange: Exchange, limit: int) -> object: ...
 

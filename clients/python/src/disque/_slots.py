@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ._delivery import Delivery, Outcome, put_back
+from ._overrides import WorkerCore
 from ._work import WAIT, Functions, log, next_pause
 from .cancellation import JobAborted, Reason
 from .client import Disque
@@ -30,7 +31,7 @@ class Slots:
         self, disque: Disque, functions: Functions[Any], invoke: Callable[[Job], Outcome], stopping: threading.Event
     ) -> None:
         self._disque = disque
-        self._core = disque._core
+        self._core = WorkerCore(disque)
         self._functions = functions
         self._invoke = invoke
         self._stopping = stopping

@@ -182,6 +182,9 @@ class BlockingWire:
             raise ConnectionFailed(str(error)) from None
         return True
 
+    def call(self, function: Callable[[], T]) -> T:
+        return function()
+
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 

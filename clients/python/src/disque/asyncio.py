@@ -15,6 +15,7 @@ from ._async_wire import AsyncWire
 from ._core import AddOptions, Core
 from ._delivery import Outcome
 from ._nodes import Tls, Topology, addresses, with_tls
+from ._overrides import WorkerCore
 from ._protocol import Word, to_text
 from ._supervisor import StopRequests, supervise
 from ._work import POLL, Functions, GiveUp, TryAgain, log
@@ -300,7 +301,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                         handlers.callback(loop.remove_signal_handler, number)
                         _fork.reset_signal_in_child(number, wakes_loop=True)
                 requests.unblock()
-                slots = AsyncSlots(disque._wire, disque._core, self, self._invoke, self._stopping, self.tasks)
+                slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, self.tasks)
                 log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self.by_queue))
                 try:
                     await self._until_drained(slots, requests)

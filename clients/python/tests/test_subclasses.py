@@ -1,0 +1,92 @@
+"""Workers call the methods that a subclass of their client overrides."""
+
+import asyncio
+import logging
+import queue
+import threading
+
+import disque
+from disque import asyncio as aio
+from servers import PATIENCE, eventually
+from support import ServerTest
+
+
+class Threads(ServerTest):
+    package = disque
+
+    def setUp(self):
+        self.node = self.server()
+        self.disque = self.client(self.node)
+        self.calls, self.release = queue.SimpleQueue(), threading.Event()
+        logging.disable()
+        self.addCleanup(logging.disable, logging.NOTSET)
+
+    def recording(self, *names):
+        def override(name):
+            def method(client, *arguments, **options):
+                self.calls.put((name, arguments, options))
+                return getattr(self.package.Disque, name)(client, *arguments, **options)
+
+            return method
+
+        return type("Recording", (self.package.Disque,), {name: override(name) for name in names})
+
+    def start(self, client, handler):
+        worker = self.package.Worker(client=lambda: client(self.node.address))
+        is_async = self.package is aio
+        worker.on("q")((lambda job: asyncio.to_thread(handler, job)) if is_async else handler)
+        thread = threading.Thread(target=(lambda: asyncio.run(worker.run())) if is_async else worker.run)
+        thread.start()
+        for step in (thread.join, worker.stop, self.release.set):
+            self.addCleanup(step)
+
+    def hold(self, job):
+        job.progress("half")
+        self.release.wait()
+
+    def test_each_outcome_goes_through_its_method(self):
+        errors = {"again": disque.TryAgain("later", delay=60), "end": disque.GiveUp("no"), "bug": KeyError("k")}
+
+        def handle(job):
+            if job.text in errors:
+                raise errors[job.text]
+            return job.text or None
+
+        self.start(self.recording("ack", "complete", "nack"), handle)
+        for body, name, extra, options in [
+            ("", "ack", (), {}),
+            ("result", "complete", (b"result",), {}),
+            ("again", "nack", (), {"delay": 60, "reason": "later"}),
+            ("end", "nack", (), {"dead": True, "reason": "GiveUp: no"}),
+            ("bug", "nack", (), {"reason": "KeyError: 'k'"}),
+        ]:
+            id = self.disque.add("q", body, backoff=60)
+            self.assertEqual(self.calls.get(timeout=PATIENCE), (name, (id, *extra), {**options, "token": 1}))
+
+    def test_fetching_goes_through_fetch(self):
+        self.start(self.recording("fetch"), lambda job: None)
+        self.assertEqual(self.calls.get(timeout=PATIENCE)[:2], ("fetch", ("q",)))
+
+    def test_a_renewal_goes_through_working_and_keeps_its_progress(self):
+        id = self.disque.add("q", "x")
+        self.start(self.recording("working"), self.hold)
+        self.assertEqual(self.calls.get(timeout=PATIENCE), ("working", (id,), {}))
+        eventually(lambda: "half" in self.disque.show(id).values(), "the progress is shown")
+
+    def test_overrides_that_a_worker_cannot_use_are_bypassed(self):
+        class Narrow(self.package.Disque):
+            def ack(self, job):
+                raise AssertionError
+
+            def working(self, id):
+                raise NotImplementedError
+
+        id = self.disque.add("q", "x", keep=60)
+        self.start(Narrow, self.hold)
+        eventually(lambda: "half" in self.disque.show(id).values(), "the lease is renewed")
+        self.release.set()
+        self.assertEqual(self.disque.wait(id, timeout=PATIENCE)[0].reason, "acknowledged")
+
+
+class Asyncio(Threads):
+    package = aio
