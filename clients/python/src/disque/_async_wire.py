@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 import os
+import socket
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -139,5 +141,9 @@ class AsyncWire:
     def drop(self, connection: Connection) -> None:
         # This cannot wait, since a cancelled task calls it too.
         if connection._writer is not None:
-            connection._writer.close()
+            try:
+                connection._writer.close()
+            except RuntimeError:  # Its event loop is closed, so only the garbage collector releases the descriptor.
+                with suppress(AttributeError, OSError):
+                    connection._writer.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
             connection._reader = connection._writer = None

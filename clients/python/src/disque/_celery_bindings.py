@@ -4,7 +4,9 @@ A durable binding is `QBIND kombu.exchange/EXCHANGE TYPE/KEY/QUEUE`, so every no
 topic, because the publisher does the routing.
 
 A transient binding (replies, events, remote control) must disappear with its process. That process announces it
-repeatedly, as a job with a short TTL in the queue `kombu.bindings/EXCHANGE` of each node.
+repeatedly, as a job with a short TTL in the queue `kombu.bindings/EXCHANGE` of each node. If a load balancer
+keeps it from some nodes, it also renews `QBIND kombu.exchange/EXCHANGE TYPE/KEY/QUEUE/TTL WHERE "until = TIME"`,
+which any reader deletes after that time.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ from .client import Disque
 from .errors import AccessDenied, DisqueError
 
 ANNOUNCE_EVERY = 5.0
+SHARE_EVERY = 15.0
 FORGET_AFTER = 45.0
 #: Seconds for which a publisher may use the bindings that it has read.
 FRESH = 1.0
@@ -46,16 +49,19 @@ class Bindings:
         self._to_pattern = to_pattern
         #: This process's transient bindings, with the ID of the last announcement at each node.
         self._announced: dict[Route, dict[Address | None, str]] = {}
+        #: When each of them was last stored with QBIND.
+        self._shared: dict[Route, float] = {}
         self._cache: dict[str, tuple[float, list[Route]]] = {}
         self._next_announcement = time.monotonic() + ANNOUNCE_EVERY
 
     def after_fork(self) -> None:
         """The parent's announcements must not be deleted from here."""
         self._announced = {route: {} for route in self._announced}
+        self._shared = {}
 
     def add_durable(self, route: Route) -> None:
         try:
-            if route not in self._read_durable(route.exchange):
+            if route not in self._read_bound(route.exchange):
                 self.disque.bind(self._topic(route.exchange), self._target(route))
         except AccessDenied as error:
             # Celery sends tasks for such a binding straight to the queue.
@@ -64,8 +70,8 @@ class Bindings:
 
     def add_transient(self, route: Route) -> None:
         self._announced.setdefault(route, {})
-        for node in self.disque._core.pool.topology.members():
-            self._announce(route, node)
+        reached = sum(self._announce(route, node) for node in self.disque._core.pool.topology.members())
+        self._share(route, reached)
 
     def remove(self, route: Route) -> None:
         self._cache.pop(route.exchange, None)
@@ -73,6 +79,9 @@ class Bindings:
             with suppress(AccessDenied):
                 self.disque.unbind(self._topic(route.exchange), self._target(route))
             return
+        if self._shared.pop(route, None) is not None:
+            with suppress(DisqueError):
+                self.disque.unbind(self._topic(route.exchange), self._shared_target(route))
         for node, id in list(ids.items()):
             if not (node and self.disque._core.pool.topology.is_avoided(node)):
                 with suppress(DisqueError):  # It expires anyway.
@@ -86,15 +95,15 @@ class Bindings:
         if time.monotonic() < self._next_announcement:
             return
         self._next_announcement = time.monotonic() + ANNOUNCE_EVERY
-        for node in self.disque._core.pool.topology.members(with_avoided=True):
-            for route in list(self._announced):
-                if not self._announce(route, node):
-                    break
+        nodes = self.disque._core.pool.topology.members(with_avoided=True)
+        reached = sum(all(self._announce(route, node) for route in list(self._announced)) for node in nodes)
+        for route in list(self._announced):
+            self._share(route, reached)
 
     def of(self, exchange: str, max_age: float) -> list[Route]:
         read_at, routes = self._cache.get(exchange, (-math.inf, []))
         if time.monotonic() - read_at > max_age:
-            routes = self._read_durable(exchange) + self._read_transient(exchange)
+            routes = self._read_bound(exchange) + self._read_transient(exchange)
             self._cache[exchange] = time.monotonic(), routes
         return routes
 
@@ -119,6 +128,17 @@ class Bindings:
             return False
         return True
 
+    def _share(self, route: Route, reached: int) -> None:
+        topology = self.disque._core.pool.topology
+        is_due = time.monotonic() - self._shared.get(route, -math.inf) >= SHARE_EVERY
+        if is_due and topology.is_proxied and reached < len(topology.nodes):
+            where = f"until = {round(time.time() + FORGET_AFTER)}"
+            try:
+                self.disque.bind(self._topic(route.exchange), self._shared_target(route), where=where)
+                self._shared[route] = time.monotonic()
+            except DisqueError as error:
+                log.warning("only some nodes know the binding of %s: %s", route.queue, error)
+
     def _read_transient(self, exchange: str) -> list[Route]:
         routes = []
         words: list[Word] = ["QPEEK", self._announcements(exchange), 100_000]
@@ -130,19 +150,31 @@ class Bindings:
                 routes.append(Route(exchange, about["type"], key, queue, about["ttl"]))
         return routes
 
-    def _read_durable(self, exchange: str) -> list[Route]:
+    def _read_bound(self, exchange: str) -> list[Route]:
         try:
             bindings = self.disque.bindings(self._topic(exchange))
         except AccessDenied:
             return []
-        targets = [[unquote(part) for part in each.queue.removeprefix(self._prefix).split("/")] for each in bindings]
-        return [Route(exchange, parts[0], parts[1], parts[2]) for parts in targets if len(parts) == 3]
+        routes = []
+        for binding in bindings:
+            parts = [unquote(part) for part in binding.queue.removeprefix(self._prefix).split("/")]
+            with suppress(ValueError, DisqueError):
+                if len(parts) == 3:
+                    routes.append(Route(exchange, parts[0], parts[1], parts[2]))
+                elif len(parts) == 4 and float((binding.where or "").partition("=")[2]) > time.time():
+                    routes.append(Route(exchange, parts[0], parts[1], parts[2], float(parts[3]) or None))
+                elif len(parts) == 4:
+                    self.disque.unbind(binding.topic, binding.queue)
+        return routes
 
     def _topic(self, exchange: str) -> str:
         return f"{self._prefix}kombu.exchange/{quote(exchange, safe='')}"
 
     def _target(self, route: Route) -> str:
         return self._prefix + "/".join(quote(part, safe="") for part in (route.type, route.key, route.queue))
+
+    def _shared_target(self, route: Route) -> str:
+        return f"{self._target(route)}/{route.ttl or 0}"
 
     def _announcements(self, exchange: str) -> str:
         return f"{self._prefix}kombu.bindings/{exchange}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from contextlib import suppress
 
 from ._nodes import Address, Topology
@@ -17,8 +18,21 @@ ROUNDS = 5
 _topologies: dict[tuple[Address, ...], Topology] = {}
 
 
-def open_client(seeds: list[Address]) -> Disque:
-    return Disque(_topologies.setdefault(tuple(seeds), Topology(seeds)), rounds=ROUNDS)
+def open_client(seeds: list[Address], timeout: float | None = None, connect_timeout: float | None = None) -> Disque:
+    """The timeouts are redis-py's `socket_timeout` and `socket_connect_timeout`."""
+    topology = _topologies.setdefault(tuple(seeds), Topology(seeds))
+    timeout, connect_timeout = float(timeout or 0), float(connect_timeout or 0)
+    if timeout < 0 or connect_timeout < 0:
+        raise ValueError("a socket timeout must not be negative")
+    client = Disque(
+        topology, rounds=ROUNDS, reply_timeout=timeout or 5.0, connect_timeout=connect_timeout or min(timeout or 3, 3)
+    )
+    client._core.pool.search_timeout = timeout or math.inf
+    return client
+
+
+def replication_timeout(client: Disque) -> float:
+    return min(5.0, client._core.pool.reply_timeout)
 
 
 def discover(**_: object) -> None:

@@ -43,7 +43,6 @@ class Fetcher:
         self._request: Request | None = None
         self._deadline = math.inf
         self._failures = 0
-        self._first_queue = 0
         self.descriptor: int | None = None
         #: Fetched, and not yet delivered.
         self.jobs: deque[Job] = deque()
@@ -63,10 +62,8 @@ class Fetcher:
         return self._request is not None
 
     def ask(self, queues: Sequence[str], count: int) -> None:
-        # The server takes the first queue that has a job, so each is the first in turn.
-        self._first_queue = first = (self._first_queue + 1) % len(queues)
         options = ["TIMEOUT", str(round(WAIT * 1000)), "COUNT", str(count), "WITHCOUNTERS"]
-        words = ["GETJOB", *options, "FROM", *queues[first:], *queues[:first]]
+        words = ["GETJOB", *options, "FROM", *queues]
         request = Request(words, WAIT + self._pool.reply_timeout)
         if self._link and self._pool.needs_refresh(self._link):
             self._pool.release(self._detach())

@@ -13,7 +13,7 @@ from . import _celery_messages
 from ._celery_cluster import log
 from ._protocol import Word, to_fields, to_text
 from .client import Disque
-from .errors import DisqueError
+from .errors import DisqueError, Loading, ReplyLost, Unreachable
 from .jobs import Job
 
 #: Most delayed tasks that are listed for one queue.
@@ -59,7 +59,11 @@ def _delayed_jobs(disque: Disque, queue: str) -> Iterator[Job]:
         cursor = None
         while cursor != b"0":
             words: list[Word] = ["JSCAN", cursor or 0, "COUNT", PAGE, "QUEUE", queue, "STATE", "delayed"]
-            cursor, rows = disque._run(disque._core.command([*words, "REPLY", "all"], repeatable=True, node=node))
+            try:
+                cursor, rows = disque._run(disque._core.command([*words, "REPLY", "all"], repeatable=True, node=node))
+            except (Loading, ReplyLost, Unreachable) as error:
+                log.warning("the delayed tasks of one node may be missing: %s", error)
+                break
             for fields in map(to_fields, rows):
                 if fields["id"] not in seen:
                     seen.add(fields["id"])

@@ -70,6 +70,13 @@ class Core:
         pool = self.pool
         return Core, (pool.wire, pool.topology, pool.reply_timeout, pool.rounds, pool.refresh, pool.connections)
 
+    def sibling(self) -> Core:
+        """A core with the same settings and knowledge, and its own connections."""
+        pool = self.pool
+        core = Core(pool.wire, pool.topology, pool.reply_timeout, pool.rounds, pool.refresh, pool.connections)
+        core.lacking = self.lacking
+        return core
+
     def command(
         self,
         words: Sequence[Word],

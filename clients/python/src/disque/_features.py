@@ -159,7 +159,9 @@ def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:
         except (Loading, ReplyLost, Unreachable) as error:
             if (failures := failures + 1) == len(nodes):
                 raise
-            log.warning("the dead letters of one node are missing: %s", error)
+            log.warning("the dead letters of one node may be missing: %s", error)
+    if core.pool.topology.is_proxied and len(nodes) - failures < len(core.pool.topology.nodes):
+        found |= yield from _replicated_letters(core, queue, dead_queue)
     return sorted(found.values(), key=lambda letter: letter.failed_at, reverse=True)[:count]
 
 
@@ -180,6 +182,19 @@ def _newest_letters(
         if len(found) >= count or len(rows) < depth:
             return found
         depth *= 4
+
+
+def _replicated_letters(core: Core, queue: str, dead_queue: str) -> Call[dict[str, DeadLetter]]:
+    """A load balancer may always choose the same node. That has replicas of the dead letters that wait on others."""
+    found: dict[str, DeadLetter] = {}
+    node = core.pool.topology.members()[0]
+    options: list[Word] = ["COUNT", 1000, "QUEUE", dead_queue, "STATE", "active", "REPLY", "all"]
+    cursor = None
+    while cursor != b"0":
+        cursor, rows = yield from core.command(["JSCAN", cursor or 0, *options], repeatable=True, node=node)
+        letters = (_dead_letter(to_fields(row)) for row in rows)
+        found |= {letter.id: letter for letter in letters if letter and letter.queue == queue}
+    return found
 
 
 def _dead_letter(fields: Mapping[str, Any]) -> DeadLetter | None:

@@ -110,6 +110,10 @@ class Topology:
         self.nodes: list[Node] = []
         self._failed: dict[Address, float] = {}
         self._was_greeted = False
+        #: Whether a node was last reached through a seed, such as a load balancer, instead of its announced address.
+        self.is_proxied = False
+        #: For each seed, the ID of the node that last answered there, and how often it has in a row.
+        self.streaks: dict[Address, tuple[str, int]] = {}
 
     def __getstate__(self) -> dict[str, Any]:
         """The times of failures mean nothing on another machine's monotonic clock."""
@@ -123,6 +127,14 @@ class Topology:
     def mark_healthy(self, address: Address) -> None:
         self._was_greeted = True
         self._failed.pop(address, None)
+
+    def node_at(self, address: Address) -> Node | None:
+        return next((node for node in self.nodes if node.address == address), None)
+
+    def gateways(self) -> list[Address]:
+        """The seeds that no node announces. Each may lead to any node."""
+        seeds = [seed for seed in self.seeds if not self.node_at(seed)]
+        return [seed for seed in seeds if self.is_proxied or not self.is_avoided(seed)]
 
     def was_contacted(self) -> bool:
         return self._was_greeted or any(map(self.is_avoided, self.seeds))

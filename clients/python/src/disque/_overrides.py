@@ -9,6 +9,7 @@ from typing import Any
 
 from ._core import AddOptions, Core, renewal
 from ._nodes import Address
+from ._pool import process_name
 from ._protocol import Call, Word
 from ._work import log
 from .errors import DisqueError
@@ -20,6 +21,7 @@ class WorkerCore(Core):
 
     def __init__(self, client: Any) -> None:
         vars(self).update(vars(client._core))
+        self.pool.name = process_name()
         self._client = client
         self._signatures: dict[str, inspect.Signature] = {}
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import os
+import re
+import socket
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -17,6 +21,13 @@ from ._protocol import Call, ConnectionFailed, Request, to_text
 from .errors import AccessDenied, DisqueError, Leaving, Loading, Unreachable
 
 Exchange = Callable[[Sequence[Request]], Call[None]]
+
+#: Connections to a load balancer for each node of the cluster, to find one node. A random choice misses once in 3,000.
+PROBES_PER_NODE = 8
+#: A seed at which the same node answers so often in a row leads to no other.
+STICKY_AFTER = 16
+#: The search for a node through a seed ends after so many failed connections in a row.
+FAILED_PROBES = 3
 
 
 class Wire(Protocol):
@@ -40,11 +51,17 @@ class Link:
     node_id: str = ""
     priority: int = 1
     greeted: float = 0.0
+    name: str | None = None
     #: The process that owns the connection. Checked on use, since a fork from C may skip Python's fork hooks.
     pid: int = field(default_factory=os.getpid)
 
     def __post_init__(self) -> None:
         _fork.abandon_in_child(self.connection)
+
+
+def process_name() -> str:
+    """`host:pid`, in the characters that CLIENT SETNAME takes."""
+    return re.sub("[^!-~]", "_", f"{socket.gethostname()}:{os.getpid()}")
 
 
 class Pool:
@@ -57,6 +74,10 @@ class Pool:
         self.rounds = rounds
         self.refresh = refresh
         self.connections = connections
+        #: No further round over the nodes begins after so many seconds.
+        self.search_timeout = math.inf
+        #: For CLIENT SETNAME.
+        self.name: str | None = None
         #: Direct links by their node, and all others under `None`. The most recently used is last.
         self._idle: dict[Address | None, deque[Link]] = {None: deque()}
         self._is_closed = False
@@ -155,8 +176,11 @@ class Pool:
 
     def _find(self) -> Call[Link]:
         reasons: dict[Address, str] = {}
+        until = time.monotonic() + self.search_timeout
         for attempt in range(self.rounds):
             if attempt:
+                if time.monotonic() >= until:
+                    break
                 yield "sleep", min(0.025 * 2 ** min(attempt, 7), 2.0)
             if link := (yield from self._try_each_node(reasons)):
                 return link
@@ -189,6 +213,49 @@ class Pool:
         return best
 
     def _open(self, address: Address, *, is_direct: bool = False) -> Call[Link]:
+        """An announced address stands for its node, which may be reachable only through a seed."""
+        node, was_proxied = self.topology.node_at(address), self.topology.is_proxied
+        if node and was_proxied and (link := (yield from self._open_through_seeds(node, is_direct))):
+            return link
+        try:
+            link = yield from self._connect(address, is_direct)
+        except ConnectionFailed:
+            if node and not was_proxied and (link := (yield from self._open_through_seeds(node, is_direct))):
+                return link
+            raise
+        if node:
+            self.topology.is_proxied = False
+        return link
+
+    def _open_through_seeds(self, node: Node, is_direct: bool) -> Call[Link | None]:
+        for seed in self.topology.gateways():
+            if link := (yield from self._probe(seed, node, is_direct)):
+                link.address = node.address
+                self.topology.is_proxied = True
+                self.topology.mark_healthy(node.address)
+                return link
+        return None
+
+    def _probe(self, seed: Address, node: Node, is_direct: bool) -> Call[Link | None]:
+        """Connect to a seed until `node` answers."""
+        until, failures = time.monotonic() + self.reply_timeout, 0
+        for _ in range(PROBES_PER_NODE * len(self.topology.nodes)):
+            failures += 1
+            with suppress(ConnectionFailed, Loading):
+                link = yield from self._connect(seed, is_direct)
+                last, streak = self.topology.streaks.get(seed, ("", 0))
+                failures, streak = 0, streak + 1 if link.node_id == last else 1
+                self.topology.streaks[seed] = link.node_id, streak
+                if link.node_id == node.id:
+                    return link
+                self.drop(link)
+                if streak >= STICKY_AFTER:
+                    break
+            if failures == FAILED_PROBES or time.monotonic() >= until:
+                break
+        return None
+
+    def _connect(self, address: Address, is_direct: bool) -> Call[Link]:
         try:
             link = Link(address, (yield "open", address), is_direct)
         except ConnectionFailed:
@@ -202,8 +269,12 @@ class Pool:
     def _greet(self, link: Link) -> Call[None]:
         """Ask a node for the members of its cluster. The link is dropped if that fails."""
         request = Request(["HELLO"], self.reply_timeout)
+        # A refusal of the name does no harm.
+        name = self.name if self.name != link.name else None
+        naming = [Request(["CLIENT", "SETNAME", name], self.reply_timeout)] if name else []
+        link.name = self.name
         try:
-            yield "exchange", link.connection, [request]
+            yield "exchange", link.connection, [request, *naming]
             reply = request.result()
         except (ConnectionFailed, Loading):
             self.fail(link)

@@ -14,6 +14,7 @@ from ._async_slots import AsyncSlots
 from ._async_wire import AsyncWire
 from ._core import AddOptions, Core
 from ._delivery import Outcome
+from ._loops import LoopCores
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._overrides import WorkerCore
 from ._protocol import Word, to_text
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Disque:
-    """As `disque.Disque`, with coroutines. Tasks may share it."""
+    """As `disque.Disque`, with coroutines. Tasks may share it, in any number of event loops."""
 
     def __init__(
         self,
@@ -49,8 +50,12 @@ class Disque:
         """
         self._wire = AsyncWire(connect_timeout)
         topology = nodes if isinstance(nodes, Topology) else Topology(with_tls(addresses(nodes), tls))
-        self._core = Core(self._wire, topology, reply_timeout, rounds, refresh, pool_size)
+        self._cores = LoopCores(Core(self._wire, topology, reply_timeout, rounds, refresh, pool_size))
         self._run = self._wire.run
+
+    @property
+    def _core(self) -> Core:
+        return self._cores.current()
 
     async def add(
         self, queue: str, body: str | bytes, *, timeout: float = 5.0, **options: Unpack[AddOptions]
@@ -228,7 +233,7 @@ class Disque:
 
     async def close(self) -> None:
         """Closes all connections."""
-        self._core.pool.close()
+        self._cores.close()
 
     async def __aenter__(self) -> Disque:
         return self

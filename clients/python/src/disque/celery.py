@@ -12,7 +12,7 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from queue import Empty
 from typing import Any
 
@@ -20,16 +20,19 @@ import redis
 from kombu.transport import virtual
 from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
+from kombu.utils.scheduling import cycle_by_name, priority_cycle
 
 from . import _celery_messages, _celery_queues, _celery_settings, _fork, _urls
 from ._celery_bindings import FORGET_AFTER, FRESH, Bindings, Route
-from ._celery_cluster import log, open_client
+from ._celery_cluster import log, open_client, replication_timeout
+from ._celery_errors import operational_errors
 from ._celery_fetcher import WAIT, Fetcher
+from ._celery_leases import Leases, is_shutting_down, running_tasks, survivors
 from ._celery_messages import Message, Revocations
-from ._lease import Lease
+from ._pool import process_name
 from ._protocol import ConnectionFailed
 from .client import Disque
-from .errors import AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
+from .errors import OUTAGES, AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
 from .jobs import Job
 
 #: Most messages that are fetched at once.
@@ -46,20 +49,24 @@ class QoS(virtual.QoS):
     def ack(self, delivery_tag: str) -> None:
         # Even if the server is not reached, the message must not count against the prefetch limit.
         super().ack(delivery_tag)
-        self.channel.end(delivery_tag)
+        self.channel.finish(delivery_tag)
 
     def reject(self, delivery_tag: str, requeue: bool = False) -> None:
         super().ack(delivery_tag)
         if requeue:
             self.channel.give_back(delivery_tag, failed=True)
         else:
-            self.channel.end(delivery_tag)
+            self.channel.finish(delivery_tag)
 
     def restore_unacked(self) -> list[Any]:
         self._flush()
         ids = list(self._delivered)
         self._delivered.clear()
-        self.channel.put_back(ids)
+        # Celery closes its connection after an outage, and lets its tasks go on.
+        running = set() if is_shutting_down() else running_tasks()
+        for id in running.intersection(ids):
+            survivors.renew(id, self.channel.leases.take(id), self.channel.disque)
+        self.channel.put_back([id for id in ids if id not in running])
         return []
 
 
@@ -76,7 +83,11 @@ class Channel(virtual.Channel):
     ttl: float = 30 * 86_400
     replicate: int | None = None
     global_keyprefix = ""
-    from_transport_options = (*virtual.Channel.from_transport_options, "retry", "ttl", "replicate", "global_keyprefix")
+    #: As with Redis: `round_robin`, `priority` or `sorted`.
+    queue_order_strategy = "round_robin"
+    from_transport_options = (
+        *virtual.Channel.from_transport_options, "retry", "ttl", "replicate", "global_keyprefix", "queue_order_strategy"
+    )
 
     def __init__(self, connection: Transport, **options: Any) -> None:
         super().__init__(connection, **options)
@@ -90,9 +101,11 @@ class Channel(virtual.Channel):
         self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
         self.revocations = Revocations(self.disque, self.prefix, self.ttl)
         self.unacked_queues: set[str] = set()
+        self._order = cycle_by_name(self.queue_order_strategy or "round_robin")()
 
     # --- publishing -------------------------------------------------------------------------------------------------
 
+    @operational_errors()
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         if not exchange:
@@ -123,6 +136,7 @@ class Channel(virtual.Channel):
         self.disque.add(
             self.prefix + queue,
             json.dumps(message),
+            timeout=replication_timeout(self.disque),
             # 0 is served first, as with Redis.
             priority=-self._get_message_priority(message) or None,
             delay=delay,
@@ -144,6 +158,7 @@ class Channel(virtual.Channel):
     def _binding(self, exchange: str, routing_key: str, queue: str) -> Route:
         return Route(exchange, self.typeof(exchange).type, routing_key or "", queue, self.connection.transient.get(queue))
 
+    @operational_errors()
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
         route = self._binding(exchange, routing_key, queue)
         try:
@@ -187,10 +202,13 @@ class Channel(virtual.Channel):
                 raise
             log.warning("messages of the deleted queue %r may remain: %s", queue, error)
 
+    @operational_errors()
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
         reply = super().queue_declare(queue, passive, **options)
-        # A passive declaration asks for the count. Publishers make the others, and must not wait for a frozen node.
-        return reply._replace(message_count=_celery_queues.length(self.disque, self.prefix + reply.queue)) if passive else reply
+        # A passive declaration asks for the count, which `_size` takes from one node for a transient queue.
+        if passive and reply.queue in self.connection.transient:
+            return reply._replace(message_count=_celery_queues.length(self.disque, self.prefix + reply.queue))
+        return reply
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any) -> None:
         if if_empty and not _celery_queues.is_empty(self.disque, self.prefix + queue):
@@ -220,6 +238,8 @@ class Channel(virtual.Channel):
     def _admit(self, job: Job) -> bool:
         """Renewal starts at once, because the task before this one may block the event loop."""
         # If a lease ran out while this worker had the task, one acknowledgement settles both deliveries.
+        if survivors.absorb(job):
+            return False
         if lease := self.leases.held.get(job.id):
             lease.redelivered(job)
             return False
@@ -253,7 +273,19 @@ class Channel(virtual.Channel):
         """Requests up to `most` messages, unless a request is open or the prefetch limit is reached."""
         if self._active_queues and not self.fetcher.is_waiting() and not self.fetcher.jobs and self.qos.can_consume():
             room = self.qos.can_consume_max_estimate()
-            self.fetcher.ask([self.prefix + queue for queue in dict.fromkeys(self._active_queues)], min(room or most, most))
+            queues = self._ordered_queues()
+            # Within one GETJOB, queues take turns.
+            is_strict = len(queues) > 1 and isinstance(self._order, priority_cycle)
+            self.fetcher.ask([self.prefix + queue for queue in queues], 1 if is_strict else min(room or most, most))
+
+    def _ordered_queues(self) -> list[str]:
+        """The server takes the first queue that has a job."""
+        active = dict.fromkeys(self._active_queues)
+        if active.keys() != set(self._order.items):
+            self._order.update(list(active))
+        queues = list(self._order.consume(len(active)))
+        self._order.rotate(queues[0])
+        return queues
 
     def deliver(self) -> int:
         """Hands the fetched messages to their consumers; how many."""
@@ -271,9 +303,19 @@ class Channel(virtual.Channel):
         self.leases.held.pop(id, None)
         self.disque.ack(id)
 
+    def finish(self, id: str) -> None:
+        """`end` for a message that its consumer has got. After an outage it would run again, so a thread keeps trying."""
+        survivors.release(id)
+        try:
+            self.end(id)
+        except OUTAGES:
+            survivors.acknowledge(id, self.disque)
+            raise
+
     def give_back(self, *ids: str, failed: bool) -> None:
         """Messages are for somebody else. One that did not fail does not count as a try."""
         self.leases.release(ids)
+        survivors.release(*ids)
         self.disque.nack(*ids) if failed else self.disque.enqueue(*ids)
 
     def put_back(self, ids: list[str]) -> None:
@@ -287,7 +329,10 @@ class Channel(virtual.Channel):
         self.give_back(message.delivery_tag, failed=False)
 
     def _size(self, queue: str) -> int:
-        return self.disque.length(self.prefix + queue)
+        # Remote control and replies declare such queues all the time, and must not wait for a frozen node.
+        if queue in self.connection.transient:
+            return self.disque.length(self.prefix + queue)
+        return _celery_queues.length(self.disque, self.prefix + queue)
 
     def _purge(self, queue: str) -> int:
         """Ends the messages that no worker has, on all nodes."""
@@ -308,35 +353,6 @@ class Channel(virtual.Channel):
     def close(self) -> None:
         self.put_back(self.fetcher.cancel())
         super().close()
-
-
-class Leases:
-    """Renews the leases of messages under way, on a thread: a task may keep its process busy for long."""
-
-    def __init__(self) -> None:
-        self.held: dict[str, Lease] = {}
-        #: Held during a renewal.
-        self._lock = threading.Lock()
-
-    def after_fork(self) -> None:
-        self.held, self._lock = {}, threading.Lock()
-
-    def hold(self, job: Job, retry: float) -> None:
-        # The publisher's `retry` counts, and may be shorter. The first renewal reports it.
-        self.held[job.id] = Lease(job, min(retry / 3, 5))
-
-    def release(self, ids: Iterable[str]) -> None:
-        """Waits for a renewal in progress, which would take a job out of its queue again."""
-        for id in ids:
-            with self._lock:
-                self.held.pop(id, None)
-
-    def renew(self, disque: Disque) -> None:
-        for id, lease in list(self.held.items()):
-            if lease.due <= time.monotonic():
-                with self._lock:
-                    if id in self.held:
-                        disque._run(lease.renew(disque._core))
 
 
 class Transport(virtual.Transport):
@@ -366,7 +382,7 @@ class Transport(virtual.Transport):
         self._seeds = _celery_settings.broker_seeds(client)
         _celery_settings.redact_broker_info(client)
         _celery_settings.keep_urls_whole_on_failover(client)
-        self.disque = open_client(self._seeds)
+        self.disque = self._open_client()
         self.leases = Leases()
         self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "", _to_pattern)
         #: The declared queues that disappear with their consumer, each with the TTL of its messages if it has one.
@@ -378,6 +394,12 @@ class Transport(virtual.Transport):
         _fork.reset_in_child(self)
         _extend_worker()
 
+    def _open_client(self) -> Disque:
+        options = self.client.transport_options
+        disque = open_client(self._seeds, options.get("socket_timeout"), options.get("socket_connect_timeout"))
+        disque._core.pool.name = options.get("client_name") or process_name()
+        return disque
+
     def _after_fork(self) -> None:
         # The event contains a lock, which the lease thread may have held at the fork.
         was_closed, self._closed = self._closed.is_set(), threading.Event()
@@ -385,6 +407,7 @@ class Transport(virtual.Transport):
             self._closed.set()
         self._threads = []
         self._loop = self._timer = None
+        self.disque._core.pool.name = self.client.transport_options.get("client_name") or process_name()
         # The parent's messages and binding records must not be renewed, requeued or deleted from here.
         self.leases.after_fork()
         self.bindings.after_fork()
@@ -394,10 +417,11 @@ class Transport(virtual.Transport):
                 channel._qos._delivered.clear()
                 channel._qos._dirty.clear()
 
+    @operational_errors()
     def establish_connection(self) -> Any:
         if self._closed.is_set():
             self._closed, self._threads = threading.Event(), []
-            self.disque = self.bindings.disque = open_client(self._seeds)
+            self.disque = self.bindings.disque = self._open_client()
         _celery_settings.warn_of_database_number(self.client.hostname or "", "broker_transport_options")
         self.disque._run(self.disque._core.command(["PING"], repeatable=True))
         return super().establish_connection()

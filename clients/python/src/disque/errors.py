@@ -130,6 +130,9 @@ class CommitUnconfirmed(DisqueError):
         return f"the transaction has committed, but the prepared job {self.id} could not be enqueued"
 
 
+#: Errors that pass once a node is back.
+OUTAGES = (Unreachable, ReplyLost, Leaving, Loading)
+
 _BY_CODE: Mapping[str, type[Refused]] = {
     kind.code: kind
     for kind in (

@@ -14,6 +14,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any
 
 from celery import states
+from celery.app.defaults import DEFAULTS
 from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import TimeoutError
 from celery.result import GroupResult
@@ -21,8 +22,8 @@ from kombu.utils.functional import retry_over_time
 
 from . import _celery_settings, _urls
 from ._celery_chords import Chord
-from ._celery_cluster import log, open_client
-from ._core import duration
+from ._celery_cluster import log, open_client, replication_timeout
+from ._core import duration, milliseconds
 from ._protocol import Word, to_fields
 from .errors import Leaving, Loading, NotEnoughCopies, OutOfMemory, ReplyLost, Unreachable
 
@@ -57,7 +58,11 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         transport_options = app.conf.get("result_backend_transport_options") or {}
         self.retry_policy = {**self.retry_policy, **(transport_options.get("retry_policy") or {})}
         self._polls_chords = bool(transport_options.get("chord_polling"))
-        self.disque = open_client(_celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl")))
+        seeds = _celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl"))
+        timeout = app.conf.get("redis_socket_timeout")
+        # Celery's own default of two minutes would delay failover. A 120 that the user has set is another object.
+        timeout = None if timeout is DEFAULTS["redis_socket_timeout"] else timeout
+        self.disque = open_client(seeds, timeout, app.conf.get("redis_socket_connect_timeout"))
         _celery_settings.normalize_backend_url(app.conf, url or "")
 
     def __reduce__(self, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None) -> Any:
@@ -73,7 +78,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     def _command(self, *words: Word) -> Any:
         _celery_settings.warn_of_database_number(self.url or "", "result_backend_transport_options")
-        return self.disque._run(self.disque._core.command(words, patience=5 if words[0] == "ADDJOB" else 0, repeatable=True))
+        patience = replication_timeout(self.disque) if words[0] == "ADDJOB" else 0
+        return self.disque._run(self.disque._core.command(words, patience=patience, repeatable=True))
 
     def _ensure(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Retries during an outage, so that the result of a task that has run is not lost."""
@@ -92,7 +98,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self._add(key, value, self._failure_expires if state == states.FAILURE else self.expires, "REPLACE")
 
     def _add(self, key: str | bytes, value: str | bytes, ttl: float | None, option: str) -> Any:
-        return self._command("ADDJOB", QUEUE, value, 5000, "DEDUP", key, option, "TTL", duration(ttl or FOREVER))
+        timeout = milliseconds(replication_timeout(self.disque))
+        return self._command("ADDJOB", QUEUE, value, timeout, "DEDUP", key, option, "TTL", duration(ttl or FOREVER))
 
     def _store_result(self, *arguments: Any, **options: Any) -> Any:
         store = super()._store_result

@@ -1,0 +1,147 @@
+"""Renews the leases of Kombu's messages, also after the connection that fetched them has closed."""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from . import _fork
+from ._celery_cluster import log
+from ._lease import Lease
+from .client import Disque
+from .errors import OUTAGES, DisqueError
+from .jobs import Job
+
+
+class Leases:
+    """Renews the leases of messages under way, on a thread: a task may keep its process busy for long."""
+
+    def __init__(self) -> None:
+        self.held: dict[str, Lease] = {}
+        #: Held during a renewal.
+        self._lock = threading.Lock()
+
+    def after_fork(self) -> None:
+        self.held, self._lock = {}, threading.Lock()
+
+    def hold(self, job: Job, retry: float) -> None:
+        # The publisher's `retry` counts, and may be shorter. The first renewal reports it.
+        self.held[job.id] = Lease(job, min(retry / 3, 5))
+
+    def take(self, id: str) -> Lease | None:
+        with self._lock:
+            return self.held.pop(id, None)
+
+    def release(self, ids: Iterable[str]) -> None:
+        """Waits for a renewal in progress, which would take a job out of its queue again."""
+        for id in ids:
+            self.take(id)
+
+    def renew(self, disque: Disque) -> None:
+        for id, lease in list(self.held.items()):
+            if lease.due <= time.monotonic():
+                with self._lock:
+                    if id in self.held:
+                        disque._run(lease.renew(disque._core))
+
+
+def is_shutting_down() -> bool:
+    state = sys.modules.get("celery.worker.state")
+    flags = (state.should_stop, state.should_terminate) if state else ()
+    # A flag is an exit status, which may be 0.
+    return any(flag is not None and flag is not False for flag in flags)
+
+
+def running_tasks() -> set[str]:
+    """The job IDs of the tasks that this process's Celery worker runs."""
+    if not (state := sys.modules.get("celery.worker.state")):
+        return set()
+    while True:
+        try:
+            return {request.message.delivery_tag for request in list(state.active_requests)}
+        except RuntimeError:  # Another thread has changed the set.
+            continue
+
+
+@dataclass
+class Survivor:
+    #: A closed client still sends commands, each on a new connection.
+    disque: Disque
+    #: `None` if the task is done, and only its acknowledgement is missing.
+    lease: Lease | None
+
+
+class Survivors:
+    """The messages that this process is still responsible for after an outage. It has a thread while there are any."""
+
+    def __init__(self) -> None:
+        self._after_fork()
+        _fork.reset_in_child(self)
+
+    def _after_fork(self) -> None:
+        self._by_id: dict[str, Survivor] = {}
+        self._lock = threading.Lock()
+        #: Held during a renewal.
+        self._renewing = threading.Lock()
+        self._has_thread = False
+
+    def renew(self, id: str, lease: Lease | None, disque: Disque) -> None:
+        """Keep the lease for as long as the task runs."""
+        if lease:
+            self._add(id, Survivor(disque, lease))
+
+    def acknowledge(self, id: str, disque: Disque) -> None:
+        self._add(id, Survivor(disque, None))
+
+    def absorb(self, job: Job) -> bool:
+        """Whether a fetched job is running or done here already."""
+        if (survivor := self._by_id.get(job.id)) and survivor.lease:
+            survivor.lease.redelivered(job)
+        return survivor is not None
+
+    def release(self, *ids: str) -> None:
+        """Waits for a renewal in progress, as `Leases.release` does."""
+        for id in ids:
+            if id in self._by_id:
+                with self._renewing:
+                    self._by_id.pop(id, None)
+
+    def _add(self, id: str, survivor: Survivor) -> None:
+        with self._lock:
+            self._by_id[id] = survivor
+            if not self._has_thread:
+                self._has_thread = True
+                threading.Thread(target=self._run, name="disque-survivors", daemon=True).start()
+
+    def _run(self) -> None:
+        while True:
+            time.sleep(0.2)
+            with self._lock:
+                if not self._by_id:
+                    self._has_thread = False
+                    return
+            running = running_tasks()
+            for id, survivor in list(self._by_id.items()):
+                with self._renewing:
+                    if self._by_id.get(id) is survivor and not self._tend(id, survivor, id in running):
+                        del self._by_id[id]
+
+    def _tend(self, id: str, survivor: Survivor, is_running: bool) -> bool:
+        """Return whether anything is left to do."""
+        if survivor.lease is None:
+            try:
+                survivor.disque.ack(id)
+            except OUTAGES:
+                return True
+            except DisqueError as error:
+                log.warning("job %s may be delivered again, since it was not acknowledged: %s", id, error)
+            return False
+        if is_running and survivor.lease.due <= time.monotonic():
+            survivor.disque._run(survivor.lease.renew(survivor.disque._core))
+        return is_running
+
+
+survivors = Survivors()
