@@ -1,19 +1,19 @@
 // The client: jobs as calls.
 
-import { StringDecoder } from 'node:string_decoder';
+const { StringDecoder } = require('node:string_decoder');
 
-import { Cluster } from './cluster.js';
-import { listDeadLetters } from './dead-letters.js';
-import { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } from './errors.js';
-import { acknowledge, isGrouped, isOutdated } from './fencing.js';
-import { given } from './options.js';
-import { end, fields, isUnknownForm, schedule } from './replies.js';
-import { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } from './words.js';
+const { Cluster } = require('./cluster.js');
+const { listDeadLetters } = require('./dead-letters.js');
+const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
+const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
+const { given } = require('./options.js');
+const { end, fields, isUnknownForm, schedule } = require('./replies.js');
+const { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } = require('./words.js');
 
 // Keys of what the worker shares with the client. They are not exported from the package.
-export const CLUSTER = Symbol('cluster');
-export const STATE = Symbol('state');
-export const ROUTE = Symbol('route');
+const CLUSTER = Symbol('cluster');
+const STATE = Symbol('state');
+const ROUTE = Symbol('route');
 
 /** Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes. */
 const LONGEST_WAIT = 30_000;
@@ -22,7 +22,7 @@ const LONGEST_WAITJOB = 86_400_000;
 /** The limit of WORKING PROGRESS. */
 const MAX_PROGRESS_BYTES = 1024;
 
-export class Job {
+class Job {
   #disque;
   #state;
 
@@ -109,7 +109,7 @@ export class Job {
   }
 }
 
-export class Disque {
+class Disque {
   #cluster;
   /** Options that the servers turned out not to know. */
   #lacking = new Set();
@@ -417,6 +417,10 @@ function fence(token) {
   return token ? ['TOKEN', token] : [];
 }
 
+'use strict';
+
 function isSyntaxError(error) {
   return error instanceof DisqueError && /syntax error/i.test(error.message);
 }
+
+module.exports = { CLUSTER, STATE, ROUTE, Job, Disque };

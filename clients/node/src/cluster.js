@@ -1,13 +1,13 @@
 // Node discovery, failover, and the rules for sending a command again.
 
-import { ConnectionFailed } from './connection.js';
-import { Refused, ReplyLost, Unreachable } from './errors.js';
-import { addresses } from './nodes.js';
-import { given } from './options.js';
-import { Pool } from './pool.js';
-import { RawCommands } from './raw-commands.js';
-import { Semaphore, abortable, sleep } from './timing.js';
-import { validateTls } from './tls.js';
+const { ConnectionFailed } = require('./connection.js');
+const { Refused, ReplyLost, Unreachable } = require('./errors.js');
+const { addresses } = require('./nodes.js');
+const { given } = require('./options.js');
+const { Pool } = require('./pool.js');
+const { RawCommands } = require('./raw-commands.js');
+const { Semaphore, abortable, sleep } = require('./timing.js');
+const { validateTls } = require('./tls.js');
 
 /**
  * @typedef {import('./connection.js').Address} Address
@@ -36,18 +36,18 @@ const nameOf = ({ host, port }) => `${host}:${port}`;
 const keysOf = (address) => [nameOf(address), ...(address.id ? [address.id] : [])];
 
 /** @param {unknown} error */
-export const isAuthenticationError = (error) => error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
+const isAuthenticationError = (error) => error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
 
 /**
  * @param {string} name
  * @param {number} value
  */
-export function positive(name, value) {
+function positive(name, value) {
   if (!(value > 0)) throw new TypeError(`${name} must be a positive number, not ${value}`);
   return value;
 }
 
-export class Cluster {
+class Cluster {
   /** @type {Address[]} */
   #seeds;
   /** @type {Address[]} The members according to the last HELLO, best first. */
@@ -344,6 +344,8 @@ export class Cluster {
   }
 }
 
+'use strict';
+
 /**
  * @param {ConnectionFailed} error
  * @param {Address} node
@@ -354,3 +356,5 @@ function publicError(error, node, command) {
   const hint = command === 'ADDJOB' ? 'the job may have been added or not' : 'it may have been done or not';
   return new ReplyLost(`the connection to ${nameOf(node)} was lost during ${command}: ${error.message}; ${hint}`);
 }
+
+module.exports = { isAuthenticationError, positive, Cluster };

@@ -1,9 +1,9 @@
 // One pipelined connection, with a deadline for the handshake and for each reply.
 
-import { ErrorReply, RESP_TYPES, createClient } from '@redis/client';
+const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
 
-import { Refused } from './errors.js';
-import { tlsOptions } from './tls.js';
+const { Refused } = require('./errors.js');
+const { tlsOptions } = require('./tls.js');
 
 /**
  * @typedef {{ host: string, port: number, username?: string, password?: string, tls: boolean, id?: string }} Address
@@ -23,7 +23,7 @@ const COMMAND_OPTIONS = { typeMapping: { [RESP_TYPES.BLOB_STRING]: Buffer }, tim
 let template;
 
 /** The connection could not be opened, was closed, or timed out. */
-export class ConnectionFailed extends Error {
+class ConnectionFailed extends Error {
   /**
    * @param {string} message
    * @param {{ timedOut?: boolean, sent?: boolean }} [details] `sent`: the command may have reached the server.
@@ -45,7 +45,7 @@ function encode(word) {
   return Buffer.isBuffer(word) ? word : Buffer.from(word.buffer, word.byteOffset, word.byteLength);
 }
 
-export class Connection {
+class Connection {
   /** Commands that wait for the handshake or for their reply. */
   load = 0;
   /** Milliseconds since the last reply, or since the first command after an idle period. */
@@ -150,6 +150,8 @@ export class Connection {
     this.silence += ms;
   }
 
+'use strict';
+
   close(reason = 'the connection was closed', timedOut = false) {
     if (this.failure) return;
     this.failure = new ConnectionFailed(reason, { timedOut });
@@ -161,3 +163,5 @@ export class Connection {
     if (!this.#isReady) this.#connecting.abort();
   }
 }
+
+module.exports = { ConnectionFailed, Connection };

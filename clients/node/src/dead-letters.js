@@ -1,7 +1,7 @@
 // Lists dead letters. Each waits in a queue on one node, so every node is asked.
 
-import { Refused } from './errors.js';
-import { deadLetter } from './replies.js';
+const { Refused } = require('./errors.js');
+const { deadLetter } = require('./replies.js');
 
 /** @typedef {import('./index.d.ts').DeadLetter} DeadLetter */
 
@@ -11,7 +11,7 @@ import { deadLetter } from './replies.js';
  * @param {string} deadQueue Its dead-letter queue, which other queues may share.
  * @param {number} count
  */
-export async function listDeadLetters(cluster, queue, deadQueue, count) {
+async function listDeadLetters(cluster, queue, deadQueue, count) {
   /** @param {import('./connection.js').Address} node */
   async function newestAt(node) {
     /** @type {DeadLetter[]} */
@@ -26,6 +26,8 @@ export async function listDeadLetters(cluster, queue, deadQueue, count) {
     return found;
   }
 
+'use strict';
+
   const answers = await Promise.allSettled((await cluster.discover()).map(newestAt));
   const errors = answers.flatMap((answer) => (answer.status === 'rejected' ? [answer.reason] : []));
   const refusal = errors.find((error) => error instanceof Refused && error.code !== 'LOADING');
@@ -34,3 +36,5 @@ export async function listDeadLetters(cluster, queue, deadQueue, count) {
   const unique = [...new Map(letters.map((letter) => [letter.id, letter])).values()];
   return unique.sort((a, b) => Number(b.failedAt) - Number(a.failedAt)).slice(0, count);
 }
+
+module.exports = { listDeadLetters };

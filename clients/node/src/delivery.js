@@ -1,13 +1,13 @@
 // One job in a worker, from its fetch until it is acknowledged or given back.
 
-import { inspect } from 'node:util';
+const { inspect } = require('node:util');
 
-import { CLUSTER, ROUTE, STATE } from './client.js';
-import { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, TryAgain, Unreachable, Unsupported } from './errors.js';
-import { acknowledge } from './fencing.js';
-import { Lease } from './lease.js';
-import { sleep, startTimer } from './timing.js';
-import { textOrBytes } from './words.js';
+const { CLUSTER, ROUTE, STATE } = require('./client.js');
+const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, TryAgain, Unreachable, Unsupported } = require('./errors.js');
+const { acknowledge } = require('./fencing.js');
+const { Lease } = require('./lease.js');
+const { sleep, startTimer } = require('./timing.js');
+const { textOrBytes } = require('./words.js');
 
 /**
  * @typedef {import('./client.js').Job} Job
@@ -45,7 +45,7 @@ function describe(error) {
 /** @param {any} error */
 const isAbort = (error) => error instanceof JobAborted || error?.name === 'AbortError';
 
-export class Delivery {
+class Delivery {
   #job;
   /** @type {JobState} */
   #state;
@@ -183,6 +183,8 @@ export class Delivery {
     }
   }
 
+'use strict';
+
   /** @param {unknown} thrown */
   async #giveBack(thrown) {
     const signal = this.#state.controller?.signal;
@@ -203,3 +205,5 @@ export class Delivery {
     }
   }
 }
+
+module.exports = { Delivery };

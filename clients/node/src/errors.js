@@ -1,20 +1,20 @@
 // What can go wrong, as classes.
 
 /** Everything that this package throws. */
-export class DisqueError extends Error {
+class DisqueError extends Error {
   get name() {
     return this.constructor.name;
   }
 }
 
 /** No node could be reached. Nothing was done. */
-export class Unreachable extends DisqueError {}
+class Unreachable extends DisqueError {}
 
 /** The connection ended before the reply came: the command may have been done or not. After `add` the job may be there. */
-export class ReplyLost extends DisqueError {}
+class ReplyLost extends DisqueError {}
 
 /** The server refused a command. `code` is the first word of its reply, as NOREPL, OOM, MAXLEN, PAUSED, NOAUTH, BADID. */
-export class Refused extends DisqueError {
+class Refused extends DisqueError {
   constructor(text) {
     super(text);
     const code = text.split(' ', 1)[0];
@@ -23,10 +23,10 @@ export class Refused extends DisqueError {
 }
 
 /** The server is too old for this. */
-export class Unsupported extends DisqueError {}
+class Unsupported extends DisqueError {}
 
 /** Thrown by a handler: the job is to be delivered again, after `delay` milliseconds if given. Nothing is reported. */
-export class TryAgain extends Error {
+class TryAgain extends Error {
   constructor(reason, options) {
     super(reason ?? '');
     this.delay = options?.delay ?? undefined;
@@ -34,10 +34,10 @@ export class TryAgain extends Error {
 }
 
 /** Thrown by a handler: no other try will help. The job goes to the dead ones. */
-export class GiveUp extends Error {}
+class GiveUp extends Error {}
 
 /** The job of `call` ended without being acknowledged. */
-export class JobFailed extends DisqueError {
+class JobFailed extends DisqueError {
   constructor(id, reason) {
     super(`job ${id} ended without success: ${reason}`);
     this.id = id;
@@ -53,7 +53,7 @@ const ABORT_MESSAGES = {
 };
 
 /** The `reason` of `job.signal`. */
-export class JobAborted extends DisqueError {
+class JobAborted extends DisqueError {
   constructor(reason) {
     super(ABORT_MESSAGES[reason]);
     this.reason = reason;
@@ -61,13 +61,29 @@ export class JobAborted extends DisqueError {
 }
 
 /** The server could not store what a handler returned. The job was acknowledged without a result. */
-export class ResultDiscarded extends DisqueError {}
+class ResultDiscarded extends DisqueError {}
+
+'use strict';
 
 /** The transaction of `prepared` committed, but the job could not be enqueued. */
-export class CommitUnconfirmed extends DisqueError {
+class CommitUnconfirmed extends DisqueError {
   constructor(id, result, cause) {
     super(`the transaction committed, but job ${id} could not be enqueued: ${cause.message}`, { cause });
     this.id = id;
     this.result = result;
   }
 }
+
+module.exports = {
+  DisqueError,
+  Unreachable,
+  ReplyLost,
+  Refused,
+  Unsupported,
+  TryAgain,
+  GiveUp,
+  JobFailed,
+  JobAborted,
+  ResultDiscarded,
+  CommitUnconfirmed,
+};

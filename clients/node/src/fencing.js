@@ -3,17 +3,19 @@
 // A group needs the refusal to keep its order. Any other job is done once one attempt has succeeded: if late
 // acknowledgements were refused, a job that always outlasts its lease would run forever.
 
-import { Refused } from './errors.js';
+const { Refused } = require('./errors.js');
 
 /**
  * Outside groups the token is the number of the attempt, or 0 from older servers. In a group it counts microseconds.
  *
  * @param {{ token: number, attempt: number }} job As it was fetched.
  */
-export const isGrouped = ({ token, attempt }) => token > attempt;
+const isGrouped = ({ token, attempt }) => token > attempt;
 
 /** Whether the job is over, or with another worker. @param {unknown} error */
-export const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANCELLED'].includes(error.code);
+const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANCELLED'].includes(error.code);
+
+'use strict';
 
 /**
  * Acknowledges with the token, and an ungrouped job without it if that is outdated.
@@ -22,7 +24,7 @@ export const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANC
  * @param {number} token
  * @param {boolean} grouped
  */
-export async function acknowledge(send, token, grouped) {
+async function acknowledge(send, token, grouped) {
   try {
     return await send(token);
   } catch (error) {
@@ -30,3 +32,5 @@ export async function acknowledge(send, token, grouped) {
     return send(0);
   }
 }
+
+module.exports = { isGrouped, isOutdated, acknowledge };

@@ -2,6 +2,8 @@
 
 const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
 
+'use strict';
+
 /**
  * Returns `value`, or throws if it is a generator or a generator function.
  *
@@ -9,10 +11,12 @@ const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
  * @param {T} value A handler, a hook, or the return value of either.
  * @returns {T}
  */
-export function refuseGenerator(value) {
+function refuseGenerator(value) {
   // Unlike util.types.isGeneratorFunction, the tag also identifies bound functions.
   if (GENERATOR_TAG.test(Object.prototype.toString.call(value))) {
     throw new TypeError('a handler or hook must not be or return a generator, because its body would never run');
   }
   return value;
 }
+
+module.exports = { refuseGenerator };

@@ -1,3 +1,9 @@
-export { Disque } from './client.js';
-export * from './errors.js';
-export { Worker } from './worker.js';
+// The sources are CommonJS, so that `import`, `require` and Jest all get the same classes. Node finds the names for `import` in
+// this file's text, so they must stay spelled out.
+
+'use strict';
+
+const { Disque } = require('./client.js');
+const { Worker } = require('./worker.js');
+
+module.exports = { Disque, Worker, ...require('./errors.js') };

@@ -1,8 +1,8 @@
 // Renews the lease of a running job, and finds out when the job was cancelled or the lease is lost.
 
-import { Refused } from './errors.js';
-import { fields, isUnknownForm } from './replies.js';
-import { startTimer } from './timing.js';
+const { Refused } = require('./errors.js');
+const { fields, isUnknownForm } = require('./replies.js');
+const { startTimer } = require('./timing.js');
 
 /** @typedef {import('./connection.js').Address} Address */
 
@@ -16,7 +16,7 @@ const RETRY = 500;
 const ASSUMED_LEASE = 30_000;
 
 /** The lowest bit of an ID is set if the job can be delivered again. @param {string} id */
-export const isAtLeastOnce = (id) => Number.parseInt(id.slice(-1), 16) % 2 === 1;
+const isAtLeastOnce = (id) => Number.parseInt(id.slice(-1), 16) % 2 === 1;
 
 /**
  * @param {unknown} error
@@ -33,7 +33,7 @@ const hasCode = (error, ...codes) => error instanceof Refused && codes.includes(
  * @property {(error: unknown) => void} report
  */
 
-export class Lease {
+class Lease {
   #cluster;
   #holder;
   #interval;
@@ -172,6 +172,8 @@ export class Lease {
     }
   }
 
+'use strict';
+
   /** Renewals continue after the expiry, since they may still prevent a second run. @param {number} ms */
   #expireIn(ms) {
     clearTimeout(this.#expiry);
@@ -179,3 +181,5 @@ export class Lease {
     this.#expiry = startTimer(() => this.#holder.lose('lease-lost'), ms);
   }
 }
+
+module.exports = { isAtLeastOnce, Lease };

@@ -2,8 +2,10 @@
 
 const DEFAULT_PORT = 7711;
 
+'use strict';
+
 /** From `host:port`, `disque://user:password@host:port`, several of them in an array or with commas between. */
-export function addresses(nodes) {
+function addresses(nodes) {
   if ([nodes].flat().some((text) => text === null || text === undefined)) throw new TypeError('an address is null or undefined');
   const urls = [nodes].flat().flatMap((text) => String(text).split(/[,;]\s*(?=(?:disques?|rediss?):\/\/)/));
   // Errors quote nothing: any part of a malformed URL may be the password.
@@ -24,3 +26,5 @@ export function addresses(nodes) {
     });
   });
 }
+
+module.exports = { addresses };

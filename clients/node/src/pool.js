@@ -8,8 +8,8 @@
 //   blocking   one waiting GETJOB or WAITJOB per connection; the caller bounds their number
 //   raw        the same for commands that the application spells out
 
-import { Connection, ConnectionFailed } from './connection.js';
-import { abortable } from './timing.js';
+const { Connection, ConnectionFailed } = require('./connection.js');
+const { abortable } = require('./timing.js');
 
 /** @typedef {'control' | 'pipeline' | 'poll' | 'blocking' | 'raw'} Lane */
 
@@ -21,7 +21,7 @@ const HEARTBEAT = 1000;
 /** Additional connections of a lane are closed after this time without use. */
 const IDLE = 30_000;
 
-export class Pool {
+class Pool {
   /** Milliseconds since the last command ended. */
   idle = 0;
 
@@ -117,8 +117,12 @@ export class Pool {
     this.#onTick(this);
   }
 
+'use strict';
+
   close({ message, timedOut } = new ConnectionFailed('the client closed the connection')) {
     clearInterval(this.#timer);
     for (const connection of this.#all()) connection.close(message, timedOut);
   }
 }
+
+module.exports = { Pool };

@@ -1,6 +1,6 @@
 // Limits the connections of the commands that an application spells out, without letting blocked ones hold up others.
 
-import { Semaphore, atMost } from './timing.js';
+const { Semaphore, atMost } = require('./timing.js');
 
 /**
  * The commands that may block, each with the milliseconds after which it counts as blocked. Adds get longer, because
@@ -8,7 +8,7 @@ import { Semaphore, atMost } from './timing.js';
  */
 const BLOCKED_AFTER = new Map(Object.entries({ GETJOB: 20, WAITJOB: 20, QREAD: 250, ADDJOB: 250, ADDJOBS: 250, CRON: 250 }));
 
-export class RawCommands {
+class RawCommands {
   #shared;
   /** A command that may block queues only behind others of its name, since a different one may be what ends its wait. */
   #byName;
@@ -18,6 +18,8 @@ export class RawCommands {
     this.#shared = new Semaphore(limit);
     this.#byName = new Map([...BLOCKED_AFTER.keys()].map((name) => [name, new Semaphore(limit)]));
   }
+
+'use strict';
 
   /**
    * @template T
@@ -38,3 +40,5 @@ export class RawCommands {
     return reply;
   }
 }
+
+module.exports = { RawCommands };

@@ -1,9 +1,9 @@
 // Replies of the server as objects.
 
-import { Refused } from './errors.js';
+const { Refused } = require('./errors.js');
 
 /** Whether the server does not know an option of the command. @param {unknown} error */
-export const isUnknownForm = (error) => error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
+const isUnknownForm = (error) => error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
 
 /**
  * @param {any} value
@@ -26,7 +26,7 @@ function pairs(list) {
  *
  * @param {any[] | null} reply
  */
-export function fields(reply) {
+function fields(reply) {
   return reply === null ? null : pairs(plain(reply));
 }
 
@@ -36,7 +36,7 @@ export function fields(reply) {
  * @param {any[]} row
  * @returns {import('./index.d.ts').End}
  */
-export function end([id, state, reason, result]) {
+function end([id, state, reason, result]) {
   return {
     id: String(id),
     state: plain(state),
@@ -51,7 +51,7 @@ export function end([id, state, reason, result]) {
  * @param {any[]} reply
  * @returns {import('./index.d.ts').Schedule}
  */
-export function schedule(reply) {
+function schedule(reply) {
   const all = pairs(plain(reply));
   const { name, state, 'next-run': next, 'last-run': last, 'last-job': lastJob, schedule, tz, queue, missed, ...options } = all;
   delete options.body;
@@ -60,13 +60,15 @@ export function schedule(reply) {
   return { name, paused: state === 'paused', nextRun, lastRun, lastJob, schedule, tz, queue, body, missed, options };
 }
 
+'use strict';
+
 /**
  * The reply to SHOW, if the job is a dead letter.
  *
  * @param {any[] | null} reply
  * @returns {import('./index.d.ts').DeadLetter | undefined}
  */
-export function deadLetter(reply) {
+function deadLetter(reply) {
   const shown = pairs(reply ?? []);
   const origin = fields(shown['dead-letter'] ?? null);
   if (!origin || !shown.body) return undefined;
@@ -81,3 +83,5 @@ export function deadLetter(reply) {
     failedAt: new Date(Math.round(Number(shown.ctime) / 1e6)),
   };
 }
+
+module.exports = { isUnknownForm, fields, end, schedule, deadLetter };

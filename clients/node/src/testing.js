@@ -1,14 +1,14 @@
 // A temporary server for the tests of an application.
 
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+const { spawn } = require('node:child_process');
+const { once } = require('node:events');
+const { mkdtempSync, rmSync } = require('node:fs');
+const { createServer } = require('node:net');
+const { tmpdir } = require('node:os');
+const { join } = require('node:path');
 
-import { given } from './options.js';
-import { atMost } from './timing.js';
+const { given } = require('./options.js');
+const { atMost } = require('./timing.js');
 
 const HOST = '127.0.0.1';
 /** Another process can take a port between its choice and the start of the server. */
@@ -61,8 +61,10 @@ async function startupFailure(child, timeout) {
   return isReady ? undefined : output || `it logged nothing within ${timeout} ms`;
 }
 
+'use strict';
+
 /** @type {typeof import('./testing.d.ts').startServer} */
-export async function startServer(options) {
+async function startServer(options) {
   const { program = process.env.DISQUE_SERVER || 'disque-server', args = [], timeout = 30_000 } = given(options);
   for (let attempt = 1; ; attempt++) {
     const port = await freePort();
@@ -92,3 +94,5 @@ export async function startServer(options) {
     if (attempt === ATTEMPTS || !failure.includes('in use')) throw new Error(`${program} did not start: ${failure.trim()}`);
   }
 }
+
+module.exports = { startServer };

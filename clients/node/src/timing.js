@@ -7,7 +7,7 @@ const MAX_DELAY = 2 ** 31 - 1;
  * @param {() => void} callback
  * @param {number} ms
  */
-export function startTimer(callback, ms) {
+function startTimer(callback, ms) {
   return setTimeout(callback, Math.max(0, Math.min(ms, MAX_DELAY)));
 }
 
@@ -18,7 +18,7 @@ export function startTimer(callback, ms) {
  * @param {AbortSignal} [signal]
  * @returns {Promise<void>}
  */
-export function sleep(ms, signal) {
+function sleep(ms, signal) {
   if (signal?.aborted) return Promise.resolve();
   return new Promise((resolve) => {
     const wake = () => {
@@ -39,7 +39,7 @@ export function sleep(ms, signal) {
  * @param {AbortSignal} [signal]
  * @returns {Promise<T>}
  */
-export function abortable(promise, signal) {
+function abortable(promise, signal) {
   if (!signal) return promise;
   return new Promise((resolve, reject) => {
     const abort = () => reject(signal.reason);
@@ -56,7 +56,7 @@ export function abortable(promise, signal) {
  * @param {number} ms
  * @param {AbortSignal} [signal]
  */
-export async function atMost(promise, ms, signal) {
+async function atMost(promise, ms, signal) {
   const timer = new AbortController();
   const cancel = () => timer.abort();
   if (signal?.aborted) return;
@@ -70,7 +70,7 @@ export async function atMost(promise, ms, signal) {
 }
 
 /** A first-in, first-out counting semaphore. */
-export class Semaphore {
+class Semaphore {
   #free;
   /** @type {Set<() => void>} */
   #waiting = new Set();
@@ -97,6 +97,8 @@ export class Semaphore {
     return !this.#waiting.delete(grant);
   }
 
+'use strict';
+
   release() {
     const [next] = this.#waiting;
     if (!next) return void this.#free++;
@@ -104,3 +106,5 @@ export class Semaphore {
     next();
   }
 }
+
+module.exports = { startTimer, sleep, abortable, atMost, Semaphore };

@@ -1,8 +1,8 @@
 // TLS options for one connection.
 
-import { existsSync, readFileSync } from 'node:fs';
-import { isIP } from 'node:net';
-import { checkServerIdentity, createSecureContext } from 'node:tls';
+const { existsSync, readFileSync } = require('node:fs');
+const { isIP } = require('node:net');
+const { checkServerIdentity, createSecureContext } = require('node:tls');
 
 /** @typedef {import('./index.d.ts').TlsOptions} TlsOptions */
 
@@ -40,7 +40,7 @@ function load(options) {
  *
  * @param {TlsOptions} options
  */
-export function validateTls(options) {
+function validateTls(options) {
   if (!options.cert !== !options.key) throw new TypeError('tls.cert and tls.key must be given together');
   const loaded = load(options);
   if ([loaded.ca ?? []].flat().some((text) => !/-----BEGIN [A-Z0-9 ]*CERTIFICATE/.test(String(text)))) {
@@ -53,6 +53,8 @@ export function validateTls(options) {
   }
 }
 
+'use strict';
+
 /**
  * Nodes announce IP addresses by default, and many certificates carry only DNS names. A node that is dialed by IP
  * address may therefore present a certificate for the host name of a seed.
@@ -62,7 +64,7 @@ export function validateTls(options) {
  * @param {string[]} seedHosts
  * @returns {import('node:tls').ConnectionOptions}
  */
-export function tlsOptions(host, options, seedHosts) {
+function tlsOptions(host, options, seedHosts) {
   const check = options.checkServerIdentity ?? checkServerIdentity;
   const fallbacks = isIP(host) && !options.servername ? seedHosts.filter((seed) => !isIP(seed)) : [];
   return {
@@ -74,3 +76,5 @@ export function tlsOptions(host, options, seedHosts) {
     },
   };
 }
+
+module.exports = { validateTls, tlsOptions };

@@ -1,8 +1,8 @@
 // Values and options as the words of commands.
 
-import { types } from 'node:util';
+const { types } = require('node:util');
 
-import { given } from './options.js';
+const { given } = require('./options.js');
 
 /** @typedef {import('./connection.js').Word} Word */
 
@@ -11,7 +11,7 @@ import { given } from './options.js';
  *
  * @param {number} ms
  */
-export function duration(ms) {
+function duration(ms) {
   if (ms === null || !(ms >= 0)) throw new TypeError(`${ms} is no duration in milliseconds`);
   return ms % 1000 === 0 ? String(ms / 1000) : `${Math.max(1, Math.round(ms))}ms`;
 }
@@ -21,14 +21,14 @@ export function duration(ms) {
  *
  * @param {unknown} value
  */
-export function textOrBytes(value) {
+function textOrBytes(value) {
   if (typeof value === 'string') return value;
   if (ArrayBuffer.isView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
   return types.isAnyArrayBuffer(value) ? Buffer.from(value) : undefined;
 }
 
 /** @param {unknown} value */
-export function encodeBody(value) {
+function encodeBody(value) {
   const body = textOrBytes(value) ?? JSON.stringify(value);
   if (body === undefined) throw new TypeError(`a body must be text, bytes or a JSON value, not ${typeof value}`);
   return body;
@@ -42,7 +42,7 @@ const backoff = (value) => (value === undefined || typeof value === 'string' ? v
  *
  * @param {import('./index.d.ts').AddOptions} options
  */
-export function jobOptions(options) {
+function jobOptions(options) {
   const { delay, at, retry, ttl, replicate, maxLength, asynchronous, sync, key, window, replace, keep, priority, group, prepared } = options;
   /** @type {Word[]} */
   const words = [];
@@ -62,7 +62,7 @@ export function jobOptions(options) {
 }
 
 /** @param {{ attributes?: Record<string, string> }} options */
-export function attributeOptions({ attributes }) {
+function attributeOptions({ attributes }) {
   return Object.entries(given(attributes)).flatMap(([name, value]) => (value === undefined ? [] : ['ATTR', name, value]));
 }
 
@@ -70,13 +70,15 @@ export function attributeOptions({ attributes }) {
 const DURATION_FIELDS = new Set(['retry', 'ttl', 'backoff', 'dead-ttl', 'working-limit', 'keep', 'aging', 'idle-delete']);
 
 /** `maxDeliveries` becomes `max-deliveries`. @param {string} name */
-export const policyField = (name) => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
+const policyField = (name) => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 
 /** `max-deliveries` becomes `maxDeliveries`. @param {string} field */
-export const policyName = (field) => field.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
+const policyName = (field) => field.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
+
+'use strict';
 
 /** @param {import('./index.d.ts').Policy} policy */
-export function policyOptions(policy) {
+function policyOptions(policy) {
   return Object.entries(policy).flatMap(([name, value]) => {
     const field = policyField(name);
     if (value === undefined) return [];
@@ -85,3 +87,5 @@ export function policyOptions(policy) {
     return [field, typeof value === 'number' && DURATION_FIELDS.has(field) ? duration(value) : value];
   });
 }
+
+module.exports = { duration, textOrBytes, encodeBody, jobOptions, attributeOptions, policyField, policyName, policyOptions };

@@ -1,15 +1,15 @@
 // The worker: fetches jobs, calls handlers, renews leases, ends in good order.
 
-import { EventEmitter, setMaxListeners } from 'node:events';
+const { EventEmitter, setMaxListeners } = require('node:events');
 
-import { CLUSTER, Disque, STATE } from './client.js';
-import { isAuthenticationError, positive } from './cluster.js';
-import { Delivery } from './delivery.js';
-import { DisqueError, Unreachable } from './errors.js';
-import { refuseGenerator } from './handlers.js';
-import { isAtLeastOnce } from './lease.js';
-import { given } from './options.js';
-import { abortable, atMost, sleep } from './timing.js';
+const { CLUSTER, Disque, STATE } = require('./client.js');
+const { isAuthenticationError, positive } = require('./cluster.js');
+const { Delivery } = require('./delivery.js');
+const { DisqueError, Unreachable } = require('./errors.js');
+const { refuseGenerator } = require('./handlers.js');
+const { isAtLeastOnce } = require('./lease.js');
+const { given } = require('./options.js');
+const { abortable, atMost, sleep } = require('./timing.js');
 
 /** How long an idle worker waits at most until it notices that it is to stop. */
 const WAIT = 1000;
@@ -24,7 +24,7 @@ const DUPLICATE_SIGNAL = 1000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
 
-export class Worker extends EventEmitter {
+class Worker extends EventEmitter {
   #handlers = new Map();
   #around = [];
   /** The promise of each delivery that occupies a slot. */
@@ -214,6 +214,10 @@ export class Worker extends EventEmitter {
   }
 }
 
+'use strict';
+
 function checkTimeLimit(limit) {
   return limit === undefined || typeof limit === 'function' ? limit : positive('timeLimit', limit);
 }
+
+module.exports = { Worker };
