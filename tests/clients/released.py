@@ -25,6 +25,8 @@ PYTHON_TESTS, NODE_TESTS = Path("clients/python/tests"), Path("clients/node/test
 MANUAL, CERTIFICATES = Path("docs/guides/workers.md"), Path("tests/tls")
 #: What tests take from documents: code blocks, and ACL rules in the text.
 EXAMPLE = re.compile(r"^```.*?^```$|`~[^`]*`", re.M | re.S)
+#: How the examples begin that a module takes, if it does not simply take the first.
+READS = {"test_features.py": "```python\ndef test_", "test_celery_faults.py": "`~"}
 #: A case in the output of disque_client.py or in TAP. A failed TAP suite only repeats the failures of its cases.
 CASE = re.compile(
     r"^ *(ok|not ok|skip) (?:disque-client:|\d+ -) (.*)$"
@@ -37,8 +39,8 @@ def is_module(path):
     return path.name.startswith("test_") or path.name.endswith(".test.js")
 
 
-def examples(document):
-    return EXAMPLE.findall(document.read_text())
+def examples(document, module):
+    return [text for text in EXAMPLE.findall(document.read_text()) if text.startswith(READS.get(module.name, ""))]
 
 
 def is_unchanged(old, module):
@@ -50,7 +52,7 @@ def is_unchanged(old, module):
     return (
         all((ROOT / path).is_file() for path in files + documents)
         and all((ROOT / path).read_bytes() == (old / path).read_bytes() for path in files)
-        and all(examples(ROOT / path) == examples(old / path) for path in documents)
+        and all(examples(ROOT / path, module) == examples(old / path, module) for path in documents)
     )
 
 
@@ -71,6 +73,8 @@ def run(old, module, python):
     if module.suffix == ".py":
         command = [python, HERE / "disque_client.py", module.stem]
     else:
+        # The release's tests name its entry point for `import` by its path.
+        (old / module).write_text((old / module).read_text().replace("/src/index.js", "/src/index.mjs"))
         command = ["node", "--test", "--test-reporter=tap", old / module]
     paths = {"DISQUE_PYTHON_TESTS": PYTHON_TESTS, "DISQUE_MANUAL": MANUAL.parent, "DISQUE_CERTIFICATES": CERTIFICATES}
     environment = {**os.environ, **{name: str(old / path) for name, path in paths.items()}}

@@ -28,6 +28,21 @@ tests:
           - { labels: '{alertname="DisqueQueueStands",queue="mail"}', value: 1 }
           - { labels: '{alertname="DisqueQueueLate",queue="mail"}', value: 1 }
 
+  - name: the records of a healthy Celery are no backlog
+    interval: 1m
+    input_series:
+      - { series: 'disque_queue_jobs{queue="celery.results"}', values: 0+100x90 }
+      - { series: 'disque_queue_oldest_job_age_seconds{queue="celery.results"}', values: 0+60x90 }
+      - { series: 'disque_queue_jobs_out_total{queue="celery.results"}', values: 0x90 }
+      - { series: 'disque_queue_paused{queue="celery.results",direction="out"}', values: 0x90 }
+      - { series: 'disque_queue_jobs{queue="shop:kombu.bindings/celery.pidbox"}', values: 2x90 }
+      - { series: 'disque_queue_jobs_out_total{queue="shop:kombu.bindings/celery.pidbox"}', values: 0x90 }
+      - { series: 'disque_queue_paused{queue="shop:kombu.bindings/celery.pidbox",direction="out"}', values: 0x90 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 80m
+        exp_samples: []
+
   - name: a paused queue is not stalled, and a busy one can still grow
     interval: 1m
     input_series:

@@ -99,9 +99,10 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory and refuses new jobs (OOM)."
           description: "CONFIG SET maxmemory helps at once if the machine has memory to spare. Then find the queues that grow."
 
+      # Celery keeps its results and bindings as jobs that nobody fetches.
       - alert: DisqueQueueStands
         expr: >
-          sum by (queue) (disque_queue_jobs{queue!="",queue!~".*\\.dead"}) > 0
+          sum by (queue) (disque_queue_jobs{queue!="",queue!~".*\\.dead|celery\\.results|.*celery\\.inspections|.*kombu\\.bindings/.*"}) > 0
           and sum by (queue) (rate(disque_queue_jobs_out_total[15m])) == 0
           and sum by (queue) (disque_queue_paused{direction="out"}) == 0
           unless on (queue) disque_dead_letter_queue
@@ -134,7 +135,7 @@ groups:
 
       - alert: DisqueQueueLate
         expr: >
-          max by (queue) (disque_queue_oldest_job_age_seconds{queue!="",queue!~".*\\.dead"}) > 3600
+          max by (queue) (disque_queue_oldest_job_age_seconds{queue!="",queue!~".*\\.dead|celery\\.results"}) > 3600
           unless on (queue) disque_dead_letter_queue
         for: 5m
         labels: { severity: warning }
@@ -144,7 +145,7 @@ groups:
 
       - alert: DisqueQueueGrows
         expr: >
-          sum by (queue) (disque_queue_jobs{queue!=""}) > 1000
+          sum by (queue) (disque_queue_jobs{queue!="",queue!="celery.results"}) > 1000
           and sum by (queue) (deriv(disque_queue_jobs{queue!=""}[30m])) > 1
         for: 30m
         labels: { severity: warning }

@@ -6,9 +6,13 @@ const { Cluster } = require('./cluster.js');
 const { listDeadLetters } = require('./dead-letters.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
-const { given } = require('./options.js');
+const { dataJson } = require('./json.js');
+const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
 const { end, fields, isUnknownForm, schedule } = require('./replies.js');
-const { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } = require('./words.js');
+const { Task } = require('./task.js');
+const { TRACE, Then } = require('./then.js');
+const { tracing } = require('./tracing.js');
+const { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, queueName, textOrBytes } = require('./words.js');
 
 // Keys of what the worker shares with the client. They are not exported from the package.
 const CLUSTER = Symbol('cluster');
@@ -115,7 +119,7 @@ class Disque {
   #lacking = new Set();
 
   constructor(nodes, options) {
-    this.#cluster = new Cluster(nodes ?? 'localhost:7711', given(options));
+    this.#cluster = new Cluster(nodes ?? 'localhost:7711', checked(options, CLIENT_OPTIONS));
   }
 
   get [CLUSTER]() {
@@ -132,12 +136,15 @@ class Disque {
   }
 
   async add(queue, body, options) {
-    options = given(options);
-    const { timeout = 5000, key } = options;
+    options = checked(options, ADD_OPTIONS);
+    const { timeout = 5000, key, attributes } = options;
     // The second one with a key finds the first.
     const sending = { lane: 'pipeline', patience: timeout, repeatable: key !== undefined };
-    const words = ['ADDJOB', queue, encodeBody(body), timeout, ...jobOptions(options)];
-    const extras = attributeOptions(options);
+    const words = ['ADDJOB', queueName(queue), encodeBody(body), timeout, ...jobOptions(options)];
+    return tracing.tracer.send({ queue, attributes }, (attributes) => this.#add(words, attributeOptions({ attributes }), sending));
+  }
+
+  async #add(words, extras, sending) {
     if (extras.length > 0 && !this.#lacking.has('ATTR')) {
       try {
         return String(await this.#send([...words, ...extras], sending));
@@ -153,13 +160,19 @@ class Disque {
   }
 
   async addMany(queue, bodies, options) {
-    options = given(options);
+    options = checked(options, ADD_OPTIONS);
     if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
     const encoded = [...bodies].map(encodeBody);
     if (encoded.length === 0) return [];
-    const { timeout = 5000 } = options;
-    const words = ['ADDJOBS', queue, timeout, ...jobOptions(options), ...attributeOptions(options), 'BODIES', ...encoded];
-    return (await this.#send(words, { lane: 'pipeline', patience: timeout })).map(String);
+    const { timeout = 5000, attributes } = options;
+    return tracing.tracer.send({ queue, attributes, count: encoded.length }, async (attributes) => {
+      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...attributeOptions({ attributes }), 'BODIES', ...encoded];
+      return (await this.#send(words, { lane: 'pipeline', patience: timeout })).map(String);
+    });
+  }
+
+  task(queue, options) {
+    return new Task(this, queue, options);
   }
 
   async prepared(queue, body, transaction, all) {
@@ -186,8 +199,8 @@ class Disque {
   }
 
   async fetch(queues, options) {
-    const { count = 1, timeout = 5000, lease, signal } = given(options);
-    const names = [queues].flat();
+    const { count = 1, timeout = 5000, lease, signal } = checked(options, ['count', 'timeout', 'lease', 'signal']);
+    const names = [queues].flat().map(queueName);
     if (names.length === 0) throw new TypeError('name at least one queue');
     const until = performance.now() + timeout;
     for (;;) {
@@ -213,7 +226,7 @@ class Disque {
   }
 
   async *jobs(queues, options) {
-    const { signal } = given(options);
+    const { signal } = checked(options, ['signal']);
     while (!signal?.aborted) {
       let jobs;
       try {
@@ -235,13 +248,27 @@ class Disque {
   }
 
   async complete(id, result, options) {
+    const { token, [ROUTE]: route } = checked(options, ['token']);
+    return Number(await this.#send(['ACKJOB', id, ...fence(token), ...resultOption(result)], { repeatable: true, ...route }));
+  }
+
+  async chain(id, successor, options) {
+    refuseUnknown(options, ['token']);
+    if (!(successor instanceof Then)) throw new TypeError('a successor must be made with new Then(queue, body) or task.successor(data)');
     const { token, [ROUTE]: route } = given(options);
-    const words = ['ACKJOB', id, ...fence(token), ...(result === undefined || result === null ? [] : ['RESULT', textOrBytes(result) ?? result])];
-    return Number(await this.#send(words, { repeatable: true, ...route }));
+    const { queue, body, result, [TRACE]: parent } = successor;
+    const adding = given(successor.options);
+    const { timeout = 5000, attributes } = adding;
+    return tracing.tracer.send({ queue, attributes, parent }, async (attributes) => {
+      const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...attributeOptions({ attributes })];
+      const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? dataJson(result))), 'THEN', ...add];
+      // The server adds one successor however often this is sent.
+      return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
+    });
   }
 
   async wait(ids, options) {
-    const { timeout = 30_000, signal } = given(options);
+    const { timeout = 30_000, signal } = checked(options, ['timeout', 'signal']);
     const names = [ids].flat().map(String);
     const until = performance.now() + timeout;
     const ends = new Map();
@@ -255,7 +282,7 @@ class Disque {
   }
 
   async call(queue, body, all) {
-    const { timeout = 30_000, signal, ...options } = given(all);
+    const { timeout = 30_000, signal, json, ...options } = given(all);
     signal?.throwIfAborted();
     // Nobody waits for the result longer than this.
     const { keep = timeout + 60_000 } = options;
@@ -264,7 +291,7 @@ class Disque {
     // Without KEEP, a job that succeeded is unknown too.
     const hasFailed = state === 'done' ? !['acknowledged', 'distributed'].includes(reason) : state === 'unknown' && keep > 0;
     if (hasFailed) throw new JobFailed(id, reason ?? state);
-    return result;
+    return json && result ? JSON.parse(result) : result;
   }
 
   cancel(...ids) {
@@ -272,7 +299,7 @@ class Disque {
   }
 
   async nack(ids, all) {
-    const { delay, reason, dead = false, token, [ROUTE]: route } = given(all);
+    const { delay, reason, dead = false, token, [ROUTE]: route } = checked(all, ['delay', 'reason', 'dead', 'token']);
     const names = [ids].flat();
     const options = fence(token);
     if (delay !== undefined) options.push('DELAY', duration(delay));
@@ -293,7 +320,7 @@ class Disque {
   }
 
   async working(id, options) {
-    const { lease, progress, token, [ROUTE]: route } = given(options);
+    const { lease, progress, token, [ROUTE]: route } = checked(options, ['lease', 'progress', 'token']);
     const words = ['WORKING', id, ...fence(token)];
     if (lease !== undefined) words.push('FOR', duration(lease));
     if (progress !== undefined) words.push('PROGRESS', String(progress));
@@ -323,12 +350,12 @@ class Disque {
   }
 
   async setSchedule(name, all) {
-    const { cron, every, tz, missed, queue, ...options } = given(all);
+    const { cron, every, tz, missed, queue, ...options } = checked(all, [...ADD_OPTIONS, 'cron', 'every', 'tz', 'missed', 'queue', 'body']);
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
     if (queue === undefined) throw new TypeError('a schedule needs a queue');
     const words = ['CRON', 'SET', name, ...(cron === undefined ? ['EVERY', duration(every)] : [cron])];
     if (tz !== undefined) words.push('TZ', tz);
-    words.push('QUEUE', queue, 'BODY', encodeBody(all.body));
+    words.push('QUEUE', queueName(queue), 'BODY', encodeBody(all.body));
     if (missed !== undefined) words.push('MISSED', missed);
     await this.#administer(...words, ...jobOptions(options), ...attributeOptions(options));
   }
@@ -373,7 +400,7 @@ class Disque {
   }
 
   async bind(topic, queue, options) {
-    const { where } = given(options);
+    const { where } = checked(options, ['where']);
     await this.#administer('QBIND', topic, queue, ...(where ? ['WHERE', where] : []));
   }
 
@@ -387,14 +414,14 @@ class Disque {
   }
 
   async deadLetters(queue, options) {
-    const { count = 100 } = given(options);
+    const { count = 100 } = checked(options, ['count']);
     if (!Number.isInteger(count) || count < 1) throw new TypeError(`count must be a positive integer, not ${count}`);
     const { deadQueue } = await this.policy(queue);
     return listDeadLetters(this.#cluster, queue, deadQueue === 'default' ? `${queue}.dead` : deadQueue, count);
   }
 
   redrive(queue, options) {
-    const { find } = given(options);
+    const { find } = checked(options, ['find']);
     const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
     return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
   }
@@ -418,6 +445,13 @@ function fence(token) {
 }
 
 'use strict';
+
+/** An object that has no text of its own becomes JSON, instead of "[object Object]". */
+function resultOption(result) {
+  if (result === undefined || result === null) return [];
+  const isOpaque = textOrBytes(result) === undefined && typeof result === 'object' && (!result.toString || /\[object \w+\]/.test(String(result)));
+  return ['RESULT', isOpaque ? dataJson(result) : (textOrBytes(result) ?? result)];
+}
 
 function isSyntaxError(error) {
   return error instanceof DisqueError && /syntax error/i.test(error.message);

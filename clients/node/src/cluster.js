@@ -2,6 +2,7 @@
 
 const { ConnectionFailed } = require('./connection.js');
 const { Refused, ReplyLost, Unreachable } = require('./errors.js');
+const { Gateways } = require('./gateways.js');
 const { addresses } = require('./nodes.js');
 const { given } = require('./options.js');
 const { Pool } = require('./pool.js');
@@ -61,7 +62,11 @@ class Cluster {
   #checkedAt = -Infinity;
   /** @type {Promise<Pool> | undefined} All callers share one search. */
   #choosing;
+  /** @type {import('./connection.js').Settings} */
   #settings;
+  #gateways = new Gateways();
+  /** @type {Map<string, Promise<Pool>>} Concurrent commands to one node share a search. */
+  #reaching = new Map();
   #rounds;
   #refresh;
   #blocking;
@@ -87,6 +92,15 @@ class Cluster {
 
   get replyTimeout() {
     return this.#settings.replyTimeout;
+  }
+
+  get isProxied() {
+    return this.#gateways.isProxied;
+  }
+
+  /** Names the connections that are opened from now on. @param {string} name */
+  setName(name) {
+    this.#settings.name = name;
   }
 
   /**
@@ -171,7 +185,7 @@ class Cluster {
   async sendTo(node, words, signal) {
     this.#active++;
     try {
-      const pool = await this.#connect(node);
+      const pool = await this.#reach(node);
       signal?.throwIfAborted();
       return await pool.ask(words).finally(() => pool.failure && this.#suspect(pool));
     } catch (error) {
@@ -205,6 +219,11 @@ class Cluster {
     if (this.#active > 0) return;
     for (const pool of this.#pools.values()) pool.close();
     this.#pools.clear();
+  }
+
+  /** Keeps connections open again after `close`. */
+  reopen() {
+    this.#isClosed = false;
   }
 
   #leave() {
@@ -254,11 +273,54 @@ class Cluster {
   }
 
   /** @param {Address} node */
+  #open(node) {
+    return new Pool(node, this.#settings, (ticking) => this.#maintain(ticking));
+  }
+
+  /** Like `#connect`, but a member may also be reached through a seed. Only the pool's control lane is then sure to be at it. @param {Address} node */
+  #reach(node) {
+    const name = nameOf(node);
+    const isMember = (/** @type {Address} */ address) => this.#members.some((member) => nameOf(member) === nameOf(address));
+    const seeds = this.#seeds.filter((seed) => !isMember(seed) && (this.isProxied || !this.#hasFailed(seed)));
+    if (seeds.length === 0 || !isMember(node)) return this.#connect(node);
+    const reaching = this.#reaching.get(name) ?? this.#connectAnyWay(node, seeds).finally(() => this.#reaching.delete(name));
+    this.#reaching.set(name, reaching);
+    return reaching;
+  }
+
+  /**
+   * @param {Address} node
+   * @param {Address[]} seeds
+   */
+  async #connectAnyWay(node, seeds) {
+    const throughSeeds = async () => {
+      const cluster = { seeds, size: this.#members.length, timeout: this.replyTimeout };
+      const pool = await this.#gateways.find(node, cluster, (address) => this.#open(address));
+      if (!pool) return undefined;
+      const other = this.#pools.get(nameOf(node));
+      if (other && !other.failure) pool.close();
+      else this.#pools.set(nameOf(node), pool);
+      return this.#connect(node);
+    };
+    const known = this.#pools.get(nameOf(node));
+    const searchesFirst = this.isProxied && (!known || known.failure !== undefined);
+    let pool = searchesFirst ? await throughSeeds() : undefined;
+    try {
+      pool ??= await this.#connect(node);
+    } catch (error) {
+      pool = !searchesFirst && error instanceof ConnectionFailed ? await throughSeeds() : undefined;
+      if (!pool) throw error;
+    }
+    this.#gateways.isProxied = pool.address.via !== undefined;
+    return pool;
+  }
+
+  /** @param {Address} node */
   async #connect(node) {
     let pool = this.#pools.get(nameOf(node));
     try {
       if (!pool || pool.failure) {
-        pool = new Pool(node, this.#settings, (ticking) => this.#maintain(ticking));
+        pool = this.#open(node);
         this.#pools.set(nameOf(node), pool);
       }
       await pool.greeting;
@@ -306,7 +368,7 @@ class Cluster {
     let fallback;
     while (this.#active > 0) {
       const candidates = [...(this.#current ? [this.#current.address] : []), ...this.#members, ...this.#seeds];
-      const node = this.#healthyFirst(candidates).find((candidate) => !visited.has(nameOf(candidate)));
+      const node = [...(this.isProxied ? this.#seeds : []), ...this.#healthyFirst(candidates)].find((candidate) => !visited.has(nameOf(candidate)));
       if (!node) break;
       visited.add(nameOf(node));
       const open = this.#pools.get(nameOf(node));
@@ -334,7 +396,7 @@ class Cluster {
     if (!Array.isArray(reply) || reply.length < 2) return { priority: 1, isBest: true };
     node.id = String(reply[1]);
     const listed = reply.slice(2).map(([id, host, port, priority]) => {
-      return { ...node, id: String(id), host: String(host), port: Number(port), priority: Number(priority) };
+      return { ...node, via: undefined, id: String(id), host: String(host), port: Number(port), priority: Number(priority) };
     });
     const priority = listed.find(({ id }) => id === node.id)?.priority ?? 1;
     const members = listed.filter(({ host }) => host).sort((a, b) => a.priority - b.priority);

@@ -6,7 +6,8 @@ const { Refused } = require('./errors.js');
 const { tlsOptions } = require('./tls.js');
 
 /**
- * @typedef {{ host: string, port: number, username?: string, password?: string, tls: boolean, id?: string }} Address
+ * @typedef {{ host: string, port: number, username?: string, password?: string, tls: boolean, id?: string, via?: Address }} Address
+ *   `via` is the seed through which the node is reached, if not at its own host and port.
  * @typedef {string | number | Uint8Array} Word
  * @typedef {object} Settings
  * @property {number} connectTimeout
@@ -14,6 +15,7 @@ const { tlsOptions } = require('./tls.js');
  * @property {number} poolSize
  * @property {import('./tls.js').TlsOptions} tls
  * @property {string[]} seedHosts
+ * @property {string} [name] For CLIENT SETNAME.
  */
 
 // Version 6 of the library has a default timeout of its own, which would fail commands deep in a pipeline.
@@ -65,7 +67,8 @@ class Connection {
    * @param {Address} address
    * @param {Settings} settings
    */
-  constructor({ host, port, username, password, tls }, settings) {
+  constructor(address, settings) {
+    const { host, port, username, password, tls } = address.via ?? address;
     const { connectTimeout } = settings;
     const encryption = tls ? { ...tlsOptions(host, settings.tls, settings.seedHosts), tls } : {};
     // The library must not reconnect or queue commands, or it could send one twice.
@@ -74,15 +77,22 @@ class Connection {
     this.#client = template.duplicate(/** @type {any} */ ({ username, password, socket }));
     // During the handshake the same error also rejects connect().
     this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
-    this.greeting = this.#handshake(connectTimeout);
+    this.greeting = this.#handshake(connectTimeout, settings.name);
     this.greeting.catch(() => {});
   }
 
-  /** @param {number} timeout */
-  async #handshake(timeout) {
+  /**
+   * @param {number} timeout
+   * @param {string} [name]
+   */
+  async #handshake(timeout, name) {
     this.load++;
     try {
-      const hello = this.#client.connect().then(() => this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS));
+      const hello = this.#client.connect().then(() => {
+        // A refusal of the name does no harm.
+        if (name) this.#client.sendCommand(['CLIENT', 'SETNAME', name], COMMAND_OPTIONS).catch(() => {});
+        return this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS);
+      });
       const reply = await this.#track(hello, timeout);
       this.#isReady = true;
       return reply;

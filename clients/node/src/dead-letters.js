@@ -28,11 +28,27 @@ async function listDeadLetters(cluster, queue, deadQueue, count) {
 
 'use strict';
 
-  const answers = await Promise.allSettled((await cluster.discover()).map(newestAt));
+  /** A node has replicas of the dead letters that wait on unreachable ones, as when a load balancer always chooses it. */
+  async function replicasAt(/** @type {import('./connection.js').Address} */ node) {
+    /** @type {DeadLetter[]} */
+    const found = [];
+    let cursor = '0';
+    do {
+      const [next, rows] = await cluster.sendTo(node, ['JSCAN', cursor, 'COUNT', 1000, 'QUEUE', deadQueue, 'STATE', 'active', 'REPLY', 'all']);
+      for (const letter of rows.map(deadLetter)) if (letter?.queue === queue) found.push(letter);
+      cursor = String(next);
+    } while (cursor !== '0');
+    return found;
+  }
+
+  const nodes = await cluster.discover();
+  const answers = await Promise.allSettled(nodes.map(newestAt));
   const errors = answers.flatMap((answer) => (answer.status === 'rejected' ? [answer.reason] : []));
   const refusal = errors.find((error) => error instanceof Refused && error.code !== 'LOADING');
   if (refusal || errors.length === answers.length) throw refusal ?? errors[0];
   const letters = answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []));
+  // A user who may not scan still gets the rest.
+  if (errors.length > 0) letters.push(...(await replicasAt(nodes[answers.findIndex(({ status }) => status === 'fulfilled')]).catch(() => [])));
   const unique = [...new Map(letters.map((letter) => [letter.id, letter])).values()];
   return unique.sort((a, b) => Number(b.failedAt) - Number(a.failedAt)).slice(0, count);
 }

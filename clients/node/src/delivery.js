@@ -1,11 +1,15 @@
 // One job in a worker, from its fetch until it is acknowledged or given back.
 
+const { StringDecoder } = require('node:string_decoder');
 const { inspect } = require('node:util');
 
 const { CLUSTER, ROUTE, STATE } = require('./client.js');
 const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, TryAgain, Unreachable, Unsupported } = require('./errors.js');
-const { acknowledge } = require('./fencing.js');
+const { acknowledge, isOutdated } = require('./fencing.js');
+const { dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
+const { warnOnce } = require('./options.js');
+const { Then } = require('./then.js');
 const { sleep, startTimer } = require('./timing.js');
 const { textOrBytes } = require('./words.js');
 
@@ -28,19 +32,31 @@ const { textOrBytes } = require('./words.js');
 
 /** The limit of ACKJOB RESULT. */
 const MAX_RESULT_BYTES = 64 * 1024;
+/** The limit of NACK REASON. */
+const MAX_REASON_BYTES = 4096;
 /** The wait before an acknowledgement is sent again. */
 const ACK_RETRY = 250;
 
-/** Handlers can throw any value. @param {any} error */
+/** One line, and for an unexpected error its stack trace. Handlers can throw any value. @param {any} error */
 function describe(error) {
   let text;
+  let frames = '';
   try {
     text = `${error?.name ?? 'Error'}: ${error?.message ?? error}`;
+    const isExpected = error instanceof GiveUp || error instanceof JobAborted;
+    for (let each = isExpected ? error.cause : error, depth = 0; each && depth < 4; each = each.cause, depth++) {
+      if (each !== error) frames += `\nCaused by ${String(each).slice(0, 500)}`;
+      frames += String(each.stack).match(/\n +at .*/g)?.join('') ?? '';
+    }
   } catch {
-    text = `Error: ${inspect(error)}`;
+    text ??= `Error: ${inspect(error)}`;
   }
-  return text.replaceAll('\n', ' ').slice(0, 500);
+  return new StringDecoder().write(Buffer.from(text.replaceAll('\n', ' ').slice(0, 500) + frames).subarray(0, MAX_REASON_BYTES));
 }
+
+/** Whether a command may succeed once a node is back. @param {unknown} error */
+const isOutage = (error) =>
+  error instanceof Unreachable || error instanceof ReplyLost || (error instanceof Refused && ['LOADING', 'LEAVING'].includes(error.code));
 
 /** @param {any} error */
 const isAbort = (error) => error instanceof JobAborted || error?.name === 'AbortError';
@@ -102,7 +118,7 @@ class Delivery {
     this.#lease.stop();
     this.#outcome = outcome;
     try {
-      await (outcome.failed ? this.#giveBack(outcome.error) : this.#acknowledge(textOrBytes(outcome.result)));
+      await (outcome.failed ? this.#giveBack(outcome.error) : this.#succeed(outcome.result));
     } catch (error) {
       this.report(error);
     }
@@ -151,6 +167,43 @@ class Delivery {
     return { token: this.token, [ROUTE]: { prefer: this.node, signal: this.#context.closing } };
   }
 
+  /** @param {unknown} returned */
+  async #succeed(returned) {
+    if (!(returned instanceof Then)) return this.#acknowledge(this.#encode(returned));
+    if (this.#loss === 'cancelled' || this.#state.released === 'nack') return;
+    let result = this.#encode(returned.result);
+    if (result !== undefined && Buffer.byteLength(result) > MAX_RESULT_BYTES) {
+      result = undefined;
+      this.report(new ResultDiscarded(`the job is acknowledged without its result: the limit is ${MAX_RESULT_BYTES} bytes`));
+    }
+    const successor = Object.assign(Object.create(Then.prototype), returned, { result });
+    try {
+      await this.#settle((token) => this.#context.disque.chain(this.id, successor, { ...this.#options(), token }));
+    } catch (error) {
+      if (!(error instanceof Refused) || isOutdated(error)) throw error;
+      // Acknowledging alone would break the chain.
+      this.#outcome = { failed: true, error };
+      await this.#giveBack(error);
+    }
+  }
+
+  /** @param {unknown} returned */
+  #encode(returned) {
+    const raw = textOrBytes(returned);
+    // What `job.ack()` resolves to is no result.
+    if (raw !== undefined || returned === undefined || returned === null || this.#state.released) return raw;
+    try {
+      const json = dataJson(returned);
+      if (Buffer.byteLength(json) > MAX_RESULT_BYTES) throw new RangeError(`the limit is ${MAX_RESULT_BYTES} bytes`);
+      return json;
+    } catch (error) {
+      // Many handlers return an object by accident, for every job, so this is no 'error' event.
+      const { queue } = this.#job;
+      warnOnce('DISQUE_RESULT_DISCARDED', `results of ${queue} are discarded: ${/** @type {Error} */ (error)?.message}`, `result ${queue}`);
+      return undefined;
+    }
+  }
+
   /** @param {string | Buffer | undefined} result */
   async #acknowledge(result) {
     const { released } = this.#state;
@@ -168,22 +221,41 @@ class Delivery {
     this.report(new ResultDiscarded(`the job was acknowledged without its result: ${why}`));
   }
 
-  /** Keeps trying through an outage, because the job would otherwise run again. @param {string | Buffer | undefined} result */
-  async #complete(result) {
-    const send = (/** @type {number} */ token) => this.#context.disque.complete(this.id, result, { ...this.#options(), token });
+  /** @param {string | Buffer | undefined} result */
+  #complete(result) {
+    return this.#settle((token) => this.#context.disque.complete(this.id, result, { ...this.#options(), token }));
+  }
+
+  /** @param {(token: number) => Promise<any>} send An acknowledgement. */
+  #settle(send) {
+    return this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped), isOutage);
+  }
+
+  /**
+   * Keeps trying through an outage, because the job would otherwise run again, or wait for its lease to end.
+   *
+   * @param {() => Promise<unknown>} send
+   * @param {(error: unknown) => boolean} isRepeatable
+   */
+  async #persist(send, isRepeatable) {
     for (let attempt = 1; ; attempt++) {
       try {
-        return void (await acknowledge(send, this.token, this.#state.isGrouped));
+        return void (await send());
       } catch (error) {
-        const isLoading = error instanceof Refused && error.code === 'LOADING';
-        if (!isLoading && !(error instanceof Unreachable) && !(error instanceof ReplyLost)) throw error;
+        if (!isRepeatable(error) || this.#context.closing.aborted) throw error;
         if (attempt === 1) this.report(error);
         await sleep(ACK_RETRY, this.#context.closing);
       }
     }
   }
 
-'use strict';
+  /** A delay that is computed from a deadline can be slightly negative. @param {TryAgain} again */
+  #delayOf({ delay }) {
+    if (delay === undefined || delay === null) return undefined;
+    if (Number.isFinite(Number(delay))) return Math.max(0, delay);
+    this.report(new TypeError(`the job is retried after its backoff, since ${delay} is no delay in milliseconds`));
+    return undefined;
+  }
 
   /** @param {unknown} thrown */
   async #giveBack(thrown) {
@@ -195,9 +267,11 @@ class Delivery {
     if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !(error instanceof GiveUp))) return;
     const { disque } = this.#context;
     const failure =
-      error instanceof TryAgain ? { delay: error.delay, reason: error.message || undefined } : { reason: describe(error) };
+      error instanceof TryAgain ? { delay: this.#delayOf(error), reason: error.message || undefined } : { reason: describe(error) };
     try {
-      await disque.nack(this.id, { ...this.#options(), ...failure, dead: error instanceof GiveUp });
+      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, dead: error instanceof GiveUp });
+      // A second NACK would count as another failure.
+      await this.#persist(nack, (refusal) => isOutage(refusal) && !(refusal instanceof ReplyLost));
     } catch (refusal) {
       if (!(refusal instanceof Unsupported)) throw refusal;
       await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });

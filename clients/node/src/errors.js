@@ -65,6 +65,12 @@ class ResultDiscarded extends DisqueError {}
 
 'use strict';
 
+/** A task has succeeded, but its result was too large, was not JSON, or was evicted. */
+class NoResult extends DisqueError {}
+
+/** The job of a task has not ended within the timeout. It may still run. */
+class TimedOut extends DisqueError {}
+
 /** The transaction of `prepared` committed, but the job could not be enqueued. */
 class CommitUnconfirmed extends DisqueError {
   constructor(id, result, cause) {
@@ -85,5 +91,7 @@ module.exports = {
   JobFailed,
   JobAborted,
   ResultDiscarded,
+  NoResult,
+  TimedOut,
   CommitUnconfirmed,
 };

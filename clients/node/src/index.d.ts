@@ -15,7 +15,7 @@ export interface TlsOptions extends Omit<ConnectionOptions, 'ca' | 'cert' | 'key
   key?: Pem;
 }
 
-/** All durations are milliseconds. In all options, null counts as not given. */
+/** All durations are milliseconds. In all options, null counts as not given. An unknown one causes a warning, and in a task an error. */
 export interface DisqueOptions {
   /** Encrypts all connections, as `disques://` does. */
   tls?: boolean | TlsOptions;
@@ -187,7 +187,8 @@ export interface NackOptions {
   dead?: boolean;
 }
 
-export interface Job {
+/** `T` is the type of the body's JSON. It is not checked at run time. */
+export interface Job<T = any> {
   readonly id: string;
   readonly queue: string;
   readonly body: Buffer;
@@ -205,7 +206,7 @@ export interface Job {
   /** See `RunningJob`. Every real job has it; optional `any` lets test doubles omit it and handlers use it unchecked. */
   signal?: any;
   /** The body as JSON. */
-  json(): any;
+  json(): T;
   /** Ends the job, even if another worker has got it since. For a grouped job, that rejects with STALE instead. */
   ack(): Promise<number>;
   /** Resolves to 0 if the job is over or another worker has got it since. For a grouped job, that rejects instead. */
@@ -217,7 +218,7 @@ export interface Job {
 }
 
 /** A job as handlers and hooks get it. */
-export interface RunningJob extends Job {
+export interface RunningJob<T = any> extends Job<T> {
   /** Aborts with a `JobAborted` when the handler should end. */
   signal: AbortSignal;
   /**
@@ -251,18 +252,24 @@ export class Disque {
    * Up to `count` jobs of the first queue that has any. `timeout`: how long to wait for one; 0 is not at all. `lease`: how long you need
    * at most, instead of the job's `retry`; servers before 0.2.0 refuse it.
    */
-  fetch(
+  fetch<T = any>(
     queues: string | string[],
     options?: { count?: number; timeout?: number; lease?: number; signal?: AbortSignal },
-  ): Promise<Job[]>;
+  ): Promise<Job<T>[]>;
   /** Jobs one after the other, until the signal aborts. */
-  jobs(queues: string | string[], options?: { signal?: AbortSignal }): AsyncGenerator<Job, void, void>;
+  jobs<T = any>(queues: string | string[], options?: { signal?: AbortSignal }): AsyncGenerator<Job<T>, void, void>;
   /** The jobs are done. */
   ack(...ids: (string | string[])[]): Promise<number>;
   /** The job is done, and this came out. Who waits for it gets it from any node. */
-  complete(id: string, result?: string | ArrayBufferView | ArrayBufferLike, options?: { token?: number }): Promise<number>;
+  complete(id: string, result?: Body, options?: { token?: number }): Promise<number>;
+  /** Acknowledges a job and adds its successor, in one atomic step. Resolves to the successor's ID. */
+  chain(id: string, successor: Then<unknown>, options?: { token?: number }): Promise<string>;
+  /** A task that runs elsewhere, for a producer that lacks its code. See `Worker.task`. */
+  task<Data = unknown, Result = unknown>(queue: string, options?: TaskOptions): Task<Data, Result>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
+  /** `call` with the result parsed as JSON. */
+  call<Result = any>(queue: string, body: Body, options: AddOptions & { signal?: AbortSignal; json: true }): Promise<Result | undefined>;
   /** Adds a job and waits for what its worker returns; undefined if nothing came in time. Rejects with `JobFailed` if the job fails for good. */
   call(queue: string, body: Body, options?: AddOptions & { signal?: AbortSignal }): Promise<Buffer | undefined>;
   /** Ends jobs wherever they are; their workers learn of it when they ask for more time. */
@@ -313,8 +320,46 @@ export class Disque {
 }
 
 // The intersections make TypeScript compare these bivariantly, so that an override of `handle` or `around` may name `Job`.
-export type Handler = ((job: RunningJob) => unknown) & Function;
+export type Handler<T = any> = ((job: RunningJob<T>) => unknown) & Function;
 export type Hook = ((job: RunningJob, next: () => Promise<unknown>) => unknown) & Function;
+
+/** By default `maxDeliveries` is 5 and `keep` is an hour. Null leaves them to the queue's policy. */
+export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null };
+
+export interface Task<Data, Result> {
+  readonly queue: string;
+  enqueue(data: Data, options?: TaskOptions): Promise<TaskHandle<Result>>;
+  /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
+  successor(data: Data, options?: TaskOptions): Then;
+  /** The handle of a job that was enqueued earlier, by any process. */
+  handle(id: string): TaskHandle<Result>;
+}
+
+export interface TaskHandle<Result> {
+  readonly id: string;
+  /** Waits 30 seconds by default. Rejects with `TimedOut`, or with `JobFailed` if the job has failed for good. */
+  result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;
+  cancel(): Promise<void>;
+}
+
+/** Returned by a handler: acknowledge the job and add this successor, in one atomic step. */
+export class Then<Result = null> {
+  /** `result` is the result of the job that ends. */
+  constructor(queue: string, body: Body, options?: AddOptions & { result?: Result });
+  readonly queue: string;
+  readonly result: Result;
+  private readonly options;
+}
+
+/** A value after its way through JSON. */
+export type Json<T> = 0 extends 1 & T
+  ? any
+  : T extends { toJSON(): infer Converted }
+    ? Converted
+    : T extends object
+      ? { [Key in keyof T]: Json<T[Key]> }
+      : T;
+export type ResultOf<T> = T extends Then<infer Result> ? Json<Result> : T extends void ? null : Json<T>;
 
 export interface HandlerOptions {
   /** After this time the job's signal aborts, the job is given back as failed, and its slot is free. No limit by default. */
@@ -336,13 +381,21 @@ export interface WorkerOptions extends DisqueOptions, HandlerOptions {
  */
 export class Worker extends EventEmitter {
   constructor(nodes?: string | string[], options?: WorkerOptions);
-  /** Queues that were named first are served first. A text or buffer that the handler returns is the result for whoever waits. */
-  handle(queues: string | string[], handler: Handler, options?: HandlerOptions): this;
+  /** The `Disque` with which its tasks are enqueued. `run` closes it at its end; a process that only enqueues must do so itself. */
+  disque: Disque;
+  /** Queues that were named first are served first. The text, buffer or JSON value that the handler returns is the result for whoever waits. */
+  handle<T = any>(queues: string | string[], handler: Handler<T>, options?: HandlerOptions): this;
   handle(queues: string | string[], handler: (job: Job) => unknown, options?: HandlerOptions): this;
+  /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
+  task<Data = void, Result = void>(
+    queue: string,
+    run: (data: Data, job: RunningJob<Data>) => Result,
+    options?: TaskOptions & HandlerOptions,
+  ): Task<Data, ResultOf<Awaited<Result>>>;
   /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
   around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
-  /** Works until `stop`, the signal, SIGTERM or SIGINT. */
+  /** Works until `stop`, the signal, SIGTERM or SIGINT. It can run again afterwards. */
   run(options?: { signal?: AbortSignal }): Promise<void>;
   stop(): void;
 }
@@ -378,6 +431,10 @@ export class JobAborted extends DisqueError {
 }
 /** The server could not store what a handler returned. The job was acknowledged without a result. */
 export class ResultDiscarded extends DisqueError {}
+/** A task has succeeded, but its result was too large, was not JSON, or was evicted. */
+export class NoResult extends DisqueError {}
+/** The job of a task has not ended within the timeout. It may still run. */
+export class TimedOut extends DisqueError {}
 /** The transaction of `prepared` committed, but the job could not be enqueued. Call `enqueue(id)`, or leave it to the status check. */
 export class CommitUnconfirmed extends DisqueError {
   readonly id: string;

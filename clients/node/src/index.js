@@ -4,6 +4,7 @@
 'use strict';
 
 const { Disque } = require('./client.js');
+const { Then } = require('./then.js');
 const { Worker } = require('./worker.js');
 
-module.exports = { Disque, Worker, ...require('./errors.js') };
+module.exports = { Disque, Then, Worker, ...require('./errors.js') };

@@ -15,4 +15,52 @@ function given(options) {
   return new Proxy({ ...options }, { get: (_, name) => Reflect.get(options, name) ?? undefined });
 }
 
-module.exports = { given };
+const ADD_OPTIONS = `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
+  keep priority group prepared`.split(/\s+/);
+const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
+
+/** @type {Record<string, string>} Ours for the options of BullMQ and the Python package, in lower case without underscores. */
+const EQUIVALENTS = { attempts: 'maxDeliveries', jobid: 'key', lockduration: 'retry', maxlen: 'maxLength', threads: 'concurrency' };
+
+/** @type {Set<string>} */
+const warned = new Set();
+
+/**
+ * @param {object | null | undefined} options
+ * @param {string[]} known
+ */
+function unknownOptions(options, known) {
+  const names = typeof options === 'object' && options ? Object.keys(options) : [];
+  return names
+    .filter((name) => !known.includes(name) && Reflect.get(/** @type {object} */ (options), name) != null)
+    .map((name) => {
+      const plain = name.toLowerCase().replaceAll('_', '');
+      const meant = known.find((each) => each.toLowerCase() === plain || each === EQUIVALENTS[plain]);
+      return `unknown option '${name}'; ${meant ? `use '${meant}'` : `the options are ${known.join(', ')}`}`;
+    });
+}
+
+/** @type {(options: object | null | undefined, known: string[]) => void} */
+function refuseUnknown(options, known) {
+  const [problem] = unknownOptions(options, known);
+  if (problem) throw new TypeError(problem);
+}
+
+/**
+ * Like `given`, and warns of unknown options. An error would break programs that pass objects with other properties.
+ *
+ * @template {object} T
+ * @param {T | null | undefined} options
+ * @param {string[]} known
+ */
+function checked(options, known) {
+  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
+  return given(options);
+}
+
+/** @type {(code: string, text: string, key?: string) => void} */
+function warnOnce(code, text, key = text) {
+  if (warned.size < warned.add(key).size) process.emitWarning(`disque-client: ${text}`, { code });
+}
+
+module.exports = { ADD_OPTIONS, CLIENT_OPTIONS, given, checked, refuseUnknown, warnOnce };

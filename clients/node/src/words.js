@@ -2,6 +2,7 @@
 
 const { types } = require('node:util');
 
+const { refuseOpaque } = require('./json.js');
 const { given } = require('./options.js');
 
 /** @typedef {import('./connection.js').Word} Word */
@@ -29,9 +30,22 @@ function textOrBytes(value) {
 
 /** @param {unknown} value */
 function encodeBody(value) {
+  refuseOpaque(value);
   const body = textOrBytes(value) ?? JSON.stringify(value);
   if (body === undefined) throw new TypeError(`a body must be text, bytes or a JSON value, not ${typeof value}`);
   return body;
+}
+
+/**
+ * Throws for a value that would name a queue "undefined" or "[object Object]".
+ *
+ * @template T
+ * @param {T} value
+ */
+function queueName(value) {
+  const isName = typeof value === 'string' || (value != null && typeof value !== 'function' && !/^\[object \w+\]$/.test(String(value)));
+  if (!isName) throw new TypeError(`${typeof value === 'function' ? 'a function' : value} is no name of a queue`);
+  return value;
 }
 
 /** @param {import('./index.d.ts').Backoff | undefined} value */
@@ -88,4 +102,4 @@ function policyOptions(policy) {
   });
 }
 
-module.exports = { duration, textOrBytes, encodeBody, jobOptions, attributeOptions, policyField, policyName, policyOptions };
+module.exports = { duration, textOrBytes, encodeBody, queueName, jobOptions, attributeOptions, policyField, policyName, policyOptions };

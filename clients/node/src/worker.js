@@ -1,6 +1,7 @@
 // The worker: fetches jobs, calls handlers, renews leases, ends in good order.
 
 const { EventEmitter, setMaxListeners } = require('node:events');
+const { hostname } = require('node:os');
 
 const { CLUSTER, Disque, STATE } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
@@ -8,8 +9,12 @@ const { Delivery } = require('./delivery.js');
 const { DisqueError, Unreachable } = require('./errors.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./lease.js');
-const { given } = require('./options.js');
+const { CLIENT_OPTIONS, checked, given } = require('./options.js');
+const { onStopSignal } = require('./signals.js');
+const { Task, taskHandler } = require('./task.js');
 const { abortable, atMost, sleep } = require('./timing.js');
+const { tracing } = require('./tracing.js');
+const { queueName } = require('./words.js');
 
 /** How long an idle worker waits at most until it notices that it is to stop. */
 const WAIT = 1000;
@@ -23,9 +28,12 @@ const CLEANUP = 1000;
 const DUPLICATE_SIGNAL = 1000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
+const WORKER_OPTIONS = ['concurrency', 'grace', 'timeLimit', 'renewInterval', ...CLIENT_OPTIONS];
 
 class Worker extends EventEmitter {
   #handlers = new Map();
+  /** The queues of tasks, which take turns after those of handlers. */
+  #taskQueues = [];
   #around = [];
   /** The promise of each delivery that occupies a slot. */
   #slots = new Map();
@@ -42,10 +50,12 @@ class Worker extends EventEmitter {
 
   constructor(nodes, all) {
     super();
-    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, ...options } = given(all);
+    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, ...rest } = checked(all, WORKER_OPTIONS);
+    const options = Object.fromEntries(CLIENT_OPTIONS.map((name) => [name, rest[name]]));
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
     this.disque = new Disque(nodes, options);
+    this.disque[CLUSTER].setName(`${hostname()}:${process.pid}`.replace(/[^!-~]/g, '_'));
     this.#timeLimit = checkTimeLimit(timeLimit);
     const report = (error, job) => this.#tell(error, job);
     const closing = this.#closing.signal;
@@ -54,13 +64,21 @@ class Worker extends EventEmitter {
   }
 
   handle(queues, handler, options) {
-    const { timeLimit = this.#timeLimit } = given(options);
+    const { timeLimit = this.#timeLimit } = checked(options, ['timeLimit']);
     for (const queue of [queues].flat()) {
-      if (queue === null || queue === undefined) throw new TypeError(`${queue} is no name of a queue`);
+      queueName(queue);
       if (this.#handlers.has(queue)) throw new TypeError(`two handlers for the queue '${queue}'`);
       this.#handlers.set(queue, { handler: refuseGenerator(handler), timeLimit: checkTimeLimit(timeLimit) });
     }
     return this;
+  }
+
+  task(queue, run, all) {
+    const { timeLimit, ...options } = given(all);
+    const task = new Task(this.disque, queue, options);
+    this.handle(queue, taskHandler(run, this.#context.report), { timeLimit });
+    this.#taskQueues.push(queue);
+    return task;
   }
 
   around(hook) {
@@ -74,7 +92,7 @@ class Worker extends EventEmitter {
   }
 
   async run(options) {
-    const { signal } = given(options);
+    const { signal } = checked(options, ['signal']);
     if (this.#handlers.size === 0) throw new TypeError("there is no handler: register one with worker.handle('queue', …)");
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
@@ -86,8 +104,9 @@ class Worker extends EventEmitter {
       if (name === 'SIGINT' && performance.now() - signalledAt > DUPLICATE_SIGNAL) hurry.abort();
       stop();
     };
-    const signals = ['SIGTERM', 'SIGINT'];
-    signals.forEach((name) => process.on(name, onSignal));
+    const leaveSignals = onStopSignal(onSignal);
+    this.disque[CLUSTER].reopen();
+    this.#failure = undefined;
     try {
       const endFetch = new AbortController();
       const fetching = this.#loop(endFetch.signal);
@@ -98,12 +117,21 @@ class Worker extends EventEmitter {
       endFetch.abort();
       await this.#drain(graceEnd - performance.now(), hurry.signal);
     } finally {
-      signals.forEach((name) => process.off(name, onSignal));
+      leaveSignals();
       signal?.removeEventListener('abort', stop);
       this.#closing.abort(new Unreachable('the worker stopped before a node answered; the job will be delivered again'));
       this.disque.close();
+      this.#reset();
     }
     if (this.#failure) throw this.#failure;
+  }
+
+  /** Prepares for another `run`. What is left of this one keeps the old signals. */
+  #reset() {
+    this.#stopping = new AbortController();
+    this.#closing = new AbortController();
+    this.#context = { ...this.#context, closing: this.#closing.signal };
+    setMaxListeners(Infinity, this.#closing.signal);
   }
 
   async #drain(grace, hurry) {
@@ -145,22 +173,29 @@ class Worker extends EventEmitter {
 
   /** Fetches and starts up to `free` jobs. Resolves to whether more are likely to wait. */
   async #fetch(free, hasBacklog, signal) {
-    const queues = [...this.#handlers.keys()].sort((a, b) => this.#failing.has(a) - this.#failing.has(b));
+    const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const fetch = async (count, timeout) => {
-      const jobs = await this.disque.fetch(queues, { count, timeout, signal });
-      const isLate = (job) => this.#closing.signal.aborted || (this.#stopping.signal.aborted && isAtLeastOnce(job.id));
+      const jobs = await this.disque.fetch(this.#fetchOrder(), { count, timeout, signal });
+      const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
       jobs.filter((job) => !isLate(job)).forEach((job) => this.#start(job));
       const late = jobs.filter(isLate);
       if (late.length > 0) await this.disque[CLUSTER].send(['ENQUEUE', ...late.map(({ id }) => id)], { prefer: late[0][STATE].node });
       return jobs.length > 0;
     };
-    if (queues.length === 1) return fetch(free, WAIT);
+    if (this.#handlers.size === 1) return fetch(free, WAIT);
     // With COUNT, queues take turns instead of being served in order. So each job needs a GETJOB of its own.
     if (!hasBacklog) return fetch(1, WAIT);
     const results = await Promise.allSettled(Array.from({ length: free }, () => fetch(1, 0)));
     const failed = results.find(({ status }) => status === 'rejected');
     if (failed) throw failed.reason;
     return results.every(({ value }) => value);
+  }
+
+  #fetchOrder() {
+    const tasks = this.#taskQueues;
+    if (tasks.length > 1) tasks.push(tasks.shift());
+    const queues = [...this.#handlers.keys()].filter((queue) => !tasks.includes(queue));
+    return [...queues, ...tasks].sort((a, b) => this.#failing.has(a) - this.#failing.has(b));
   }
 
   #start(job) {
@@ -173,7 +208,7 @@ class Worker extends EventEmitter {
   async #work(job, delivery) {
     const { handler, timeLimit } = this.#handlers.get(job.queue);
     let limit;
-    let call = () => this.#call(handler, job);
+    let call = () => tracing.tracer.process(job, () => this.#call(handler, job));
     try {
       limit = typeof timeLimit === 'function' ? checkTimeLimit(timeLimit(job) ?? undefined) : timeLimit;
     } catch (error) {

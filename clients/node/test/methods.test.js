@@ -6,7 +6,7 @@ import { describe, test } from 'node:test';
 
 import { startServer } from 'disque-client/testing';
 
-import * as library from '../src/index.js';
+import * as library from '../src/index.mjs';
 import { cluster, eventually } from './servers.js';
 import { client, single } from './setup.js';
 

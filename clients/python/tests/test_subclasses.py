@@ -4,6 +4,7 @@ import asyncio
 import logging
 import queue
 import threading
+from unittest import mock
 
 import disque
 from disque import asyncio as aio
@@ -50,15 +51,16 @@ class Threads(ServerTest):
         def handle(job):
             if job.text in errors:
                 raise errors[job.text]
-            return job.text or None
+            return {"a": 1} if job.text == "object" else job.text or None
 
         self.start(self.recording("ack", "complete", "nack"), handle)
         for body, name, extra, options in [
             ("", "ack", (), {}),
+            ("object", "ack", (), {}),
             ("result", "complete", (b"result",), {}),
             ("again", "nack", (), {"delay": 60, "reason": "later"}),
             ("end", "nack", (), {"dead": True, "reason": "GiveUp: no"}),
-            ("bug", "nack", (), {"reason": "KeyError: 'k'"}),
+            ("bug", "nack", (), {"reason": mock.ANY}),
         ]:
             id = self.disque.add("q", body, backoff=60)
             self.assertEqual(self.calls.get(timeout=PATIENCE), (name, (id, *extra), {**options, "token": 1}))

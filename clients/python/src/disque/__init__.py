@@ -4,6 +4,8 @@
 """
 
 from ._nodes import Tls
+from ._results import Then
+from ._work import current_job
 from .cancellation import Cancellation, JobAborted
 from .client import Disque
 from .errors import (
@@ -15,6 +17,7 @@ from .errors import (
     JobFailed,
     Leaving,
     Loading,
+    NoResult,
     NoSuchJob,
     NotEnoughCopies,
     OutOfMemory,
@@ -29,6 +32,7 @@ from .errors import (
 )
 from .jobs import End, Job
 from .records import Binding, DeadLetter, Policy, Schedule
+from .tasks import Task, TaskHandle
 from .worker import GiveUp, TryAgain, Worker
 
 __all__ = [
@@ -48,6 +52,7 @@ __all__ = [
     "JobFailed",
     "Leaving",
     "Loading",
+    "NoResult",
     "NoSuchJob",
     "NotEnoughCopies",
     "OutOfMemory",
@@ -58,10 +63,14 @@ __all__ = [
     "ReplyLost",
     "Schedule",
     "Stale",
+    "Task",
+    "TaskHandle",
+    "Then",
     "Tls",
     "TooLate",
     "TryAgain",
     "Unreachable",
     "Unsupported",
     "Worker",
+    "current_job",
 ]

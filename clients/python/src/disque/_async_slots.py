@@ -60,6 +60,7 @@ class AsyncSlots:
         self._free = asyncio.Semaphore(size)
         self._running: dict[str, TaskDelivery] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._is_closed = False
         self.failure: BaseException | None = None
         for _ in range(min(size, FETCHERS)):
             self._start(self._fetch())
@@ -70,6 +71,7 @@ class AsyncSlots:
     async def close(self) -> None:
         """Cancel the handlers that are still running, and give their jobs back."""
         self._stopping.set()
+        self._is_closed = True
         for delivery in self._running.values():
             delivery.abort("shutdown")
         if self._tasks:
@@ -83,14 +85,13 @@ class AsyncSlots:
         task.add_done_callback(self._tasks.discard)
 
     async def _fetch(self) -> None:
-        queues = self._functions._queues()
         failures = 0
         while not self._stopping.is_set():
             await self._free.acquire()
             jobs: list[Job] = []
             try:
                 if not self._stopping.is_set():
-                    jobs = await self._run(self._core.fetch(queues, 1, WAIT, None))
+                    jobs = await self._run(self._core.fetch(self._functions._fetch_order(), 1, WAIT, None))
                 failures = 0
             except AccessDenied as error:
                 self.failure = error
@@ -126,7 +127,7 @@ class AsyncSlots:
                 else:
                     await self._run(delivery.renew(self._core))
             del self._running[delivery.job.id]
-            await self._run(delivery.settle(self._core, delivery.outcome()))
+            await self._run(delivery.settle(self._core, delivery.outcome(), lambda: self._is_closed))
         finally:
             if timer:
                 timer.cancel()

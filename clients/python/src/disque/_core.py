@@ -9,14 +9,19 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
+from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
+from . import _tracing
 from ._nodes import Address, Topology
 from ._pool import Pool, Wire
 from ._protocol import Call, ConnectionFailed, Request, Word, to_text as _text
 from .errors import BadJobId, JobFailed, Leaving, Loading, Refused, ReplyLost, Unsupported
 from .jobs import End, Job
+
+if TYPE_CHECKING:
+    from ._results import Then
 
 #: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
 SENDINGS = 3
@@ -29,27 +34,33 @@ EXCLUSIVE_WAITS = 64
 
 #: The job ID, token, node and progress of a worker's renewal, which an override of `Disque.working` does not pass on.
 renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = ContextVar("renewal", default=None)
+#: The job ID and result of a worker's acknowledgement, which an override of `Disque.ack` does not pass on.
+completion: ContextVar[tuple[str, bytes] | None] = ContextVar("completion", default=None)
+
+#: Seconds, or a `timedelta`.
+Duration = float | timedelta
 
 
 class AddOptions(TypedDict, total=False):
     """What may be said about a job when it is added. `Disque.add` explains it."""
 
-    delay: float | None
-    retry: float | None
-    ttl: float | None
+    delay: Duration | None
+    at: datetime | None
+    retry: Duration | None
+    ttl: Duration | None
     replicate: int | None
     max_len: int | None
     asynchronous: bool
     sync: bool
     attributes: Mapping[str, str] | None
     key: str | None
-    window: float | None
+    window: Duration | None
     replace: bool
-    keep: float | None
+    keep: Duration | None
     priority: int | None
     group: str | None
     max_deliveries: int | None
-    backoff: tuple[float, float] | float | str | None
+    backoff: tuple[Duration, Duration] | Duration | str | None
 
 
 class Core:
@@ -114,8 +125,12 @@ class Core:
         others = options.copy()
         attributes = others.pop("attributes", None)
         words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *extra, *option_words(**others)]
-        # The second one finds the first.
-        repeatable = options.get("key") is not None
+        with _tracing.tracer.send(queue, attributes) as sending:
+            # The second one with a key finds the first.
+            sending.id = id = yield from self._add(words, sending.attributes, timeout, options.get("key") is not None)
+        return id
+
+    def _add(self, words: list[Word], attributes: Mapping[str, str] | None, timeout: float, repeatable: bool) -> Call[str]:
         if attributes and "ATTR" not in self.lacking:
             with_attributes = [*words, *option_words(attributes=attributes)]
             try:
@@ -156,9 +171,21 @@ class Core:
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
         if not ids:
             return 0
+        if result is None and (current := completion.get()) and list(ids) == [current[0]]:
+            result = current[1]
         words: list[Word] = ["ACKJOB", *ids, *_fence(token)]
         words += ["RESULT", result] if result is not None else []
         return int((yield from self.command(words, repeatable=True)))
+
+    def chain(self, id: str, token: int, result: str | bytes | None, then: Then) -> Call[str]:
+        """ACKJOB THEN. The server adds one successor however often it is sent."""
+        words: list[Word] = ["ACKJOB", id, *_fence(token)]
+        words += ["RESULT", result] if result is not None else []
+        with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
+            options: AddOptions = {**then.options, "attributes": sending.attributes}
+            words += ["THEN", "ADDJOB", then.queue, then.body, 5000, *option_words(**options)]
+            sending.id = successor = _text((yield from self.command(words, patience=5, repeatable=True)))
+        return successor
 
     def wait(self, ids: Sequence[str], timeout: float, *, kept: bool = False) -> Call[list[End]]:
         """A job without KEEP that ends between two commands is forgotten, so it gets a connection while there are any."""
@@ -199,7 +226,7 @@ class Core:
             return 0
         return int((yield from self.command([name, *ids], repeatable=repeatable)))
 
-    def nack(self, ids: Sequence[str], delay: float | None, reason: str | None, dead: bool, token: int) -> Call[int]:
+    def nack(self, ids: Sequence[str], delay: Duration | None, reason: str | None, dead: bool, token: int) -> Call[int]:
         options = _fence(token)
         options += ["DELAY", duration(delay)] if delay is not None else []
         options += ["DEAD"] if dead else []
@@ -264,27 +291,29 @@ def _fence(token: int) -> list[Word]:
 
 def option_words(
     *,
-    delay: float | None = None,
-    retry: float | None = None,
-    ttl: float | None = None,
+    delay: Duration | None = None,
+    at: datetime | None = None,
+    retry: Duration | None = None,
+    ttl: Duration | None = None,
     replicate: int | None = None,
     max_len: int | None = None,
     asynchronous: bool = False,
     sync: bool = False,
     attributes: Mapping[str, str] | None = None,
     key: str | None = None,
-    window: float | None = None,
+    window: Duration | None = None,
     replace: bool = False,
-    keep: float | None = None,
+    keep: Duration | None = None,
     priority: int | None = None,
     group: str | None = None,
     max_deliveries: int | None = None,
-    backoff: tuple[float, float] | float | str | None = None,
+    backoff: tuple[Duration, Duration] | Duration | str | None = None,
 ) -> list[Word]:
     """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
     words: list[Word] = ["DEDUP", key] if key is not None else []
     words += ["REPLACE"] if replace else []
     words += ["GROUP", group] if group is not None else []
+    words += ["AT", _instant(at)] if at is not None else []
     for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
         if value is not None:
             words += [name, duration(value)]
@@ -316,11 +345,21 @@ def to_job(row: list[Any]) -> Job:
     )
 
 
-def duration(seconds: float) -> str:
+def seconds(span: Duration) -> float:
+    return span.total_seconds() if isinstance(span, timedelta) else span
+
+
+def duration(span: Duration) -> str:
     """Seconds as the server reads them: whole ones without a unit, as old servers want them."""
-    if seconds < 0:
-        raise ValueError(f"{seconds} is no duration")
-    return str(int(seconds)) if seconds == int(seconds) else f"{milliseconds(seconds)}ms"
+    if (length := seconds(span)) < 0:
+        raise ValueError(f"{length} is no duration")
+    return str(int(length)) if length == int(length) else f"{milliseconds(length)}ms"
+
+
+def _instant(at: datetime) -> str:
+    if not isinstance(at, datetime) or at.utcoffset() is None:
+        raise ValueError("at must be a datetime with a time zone")
+    return at.isoformat()
 
 
 def milliseconds(seconds: float) -> int:

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import time
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
-from ._core import Core
+from . import _results
+from ._core import Core, seconds
 from ._lease import Lease
 from ._protocol import Call
+from ._results import Then
 from ._work import GiveUp, TryAgain, log
 from .cancellation import JobAborted
-from .errors import DisqueError, Refused, Stale, Unsupported
+from .errors import OUTAGES, Cancelled, DisqueError, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job
 
 #: Shorter jobs need no renewal.
@@ -22,6 +29,12 @@ RENEWAL_INTERVAL = 2.0
 PROGRESS_INTERVAL = 0.4
 #: The server's limit for ACKJOB's RESULT.
 LONGEST_RESULT = 64 * 1024
+#: The server's limit for NACK's REASON.
+LONGEST_REASON = 4096
+#: Seconds between attempts to settle a job during an outage.
+SETTLE_RETRY = 0.25
+
+_discarded_types: set[type] = set()
 
 
 @dataclass
@@ -53,53 +66,82 @@ class Delivery:
         if reason := (yield from self.lease.renew(core)):
             self.job.cancellation.set(reason)
 
-    def settle(self, core: Core, outcome: Outcome) -> Call[None]:
-        """Acknowledge the job or give it back. Errors are logged."""
-        try:
-            if outcome.error is None:
-                yield from self._acknowledge(core, outcome.result)
-            else:
-                yield from self._fail(core, outcome.error)
-        except Exception as error:
-            log.warning("job %s may be delivered again, since its outcome was not recorded: %s", self.job.id, error)
-
-    def _acknowledge(self, core: Core, result: object) -> Call[None]:
-        if isinstance(result, (str, bytes, bytearray, memoryview)):
+    def settle(self, core: Core, outcome: Outcome, is_closed: Callable[[], bool]) -> Call[None]:
+        """Acknowledge the job or give it back. Errors are logged. An outage is waited out until the worker closes."""
+        for attempt in itertools.count():
             try:
-                data = result.encode() if isinstance(result, str) else bytes(result)
-                if len(data) > LONGEST_RESULT:
-                    raise ValueError(f"it has {len(data)} bytes, and the limit is {LONGEST_RESULT}")
-                return (yield from self._complete(core, data))
-            except Stale:
-                raise
-            except (ValueError, Refused) as error:
-                log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)
-        yield from self._complete(core, None)
+                if outcome.error is None:
+                    return (yield from self._succeed(core, outcome.result))
+                return (yield from self._fail(core, outcome.error, is_repeat=attempt > 0))
+            except Exception as error:
+                # A second NACK would count as another failure.
+                is_safe = outcome.error is None or not isinstance(error, ReplyLost)
+                if not (isinstance(error, OUTAGES) and is_safe) or is_closed():
+                    text = "job %s may be delivered again, since its outcome was not recorded: %s"
+                    return log.warning(text, self.job.id, error)
+                if attempt == 0:
+                    log.warning("the outcome of job %s is recorded once a node answers: %s", self.job.id, error)
+            yield "sleep", SETTLE_RETRY
 
-    def _complete(self, core: Core, result: bytes | None) -> Call[None]:
+    def _succeed(self, core: Core, returned: object) -> Call[None]:
+        if not isinstance(returned, Then):
+            return (yield from self._acknowledge(core, returned))
+        result = self._result(returned.result)
+        try:
+            yield from self._complete(partial(core.chain, self.job.id, result=result, then=returned))
+        except (Cancelled, Stale, *OUTAGES):
+            raise
+        except Refused as error:
+            # Acknowledging alone would break the chain.
+            yield from self._fail(core, error)
+
+    def _acknowledge(self, core: Core, returned: object) -> Call[None]:
+        if (result := self._result(returned)) is not None:
+            try:
+                return (yield from self._complete(partial(core.ack, [self.job.id], result=result)))
+            except (Stale, *OUTAGES):
+                raise
+            except Refused as error:
+                log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)
+        yield from self._complete(partial(core.ack, [self.job.id]))
+
+    def _result(self, returned: object) -> bytes | None:
+        try:
+            result = _results.encode(returned)
+            if result and len(result) > LONGEST_RESULT:
+                raise ValueError(f"it has {len(result)} bytes, and the limit is {LONGEST_RESULT}")
+        except Exception as error:
+            if isinstance(returned, (str, bytes, bytearray, memoryview)):
+                log.error("the result of job %s of %s is discarded: %s", self.job.id, self.job.queue, error)
+            # Many handlers return an object by accident, for every job.
+            elif type(returned) not in _discarded_types:
+                _discarded_types.add(type(returned))
+                log.warning("results like that of job %s of %s are discarded: %s", self.job.id, self.job.queue, error)
+            return None
+        return result
+
+    def _complete(self, send: Callable[[int], Call[object]]) -> Call[None]:
         """A late success counts too, or a job that always outlasts its lease would run forever."""
         try:
-            yield from core.ack([self.job.id], self.lease.token, result)
+            yield from send(self.lease.token)
         except Stale:
             # A group needs the refusal to keep its order. Only there is the token more than the number of the attempt.
             if self.job.token > self.job.attempt:
                 raise
-            yield from core.ack([self.job.id], 0, result)
+            yield from send(0)
 
-    def _fail(self, core: Core, error: BaseException) -> Call[None]:
+    def _fail(self, core: Core, error: BaseException, *, is_repeat: bool = False) -> Call[None]:
         job = self.job
-        delay, reason = None, _one_line(f"{type(error).__name__}: {error}")
+        if not is_repeat:
+            _log_failure(job, error)
+        delay, reason = None, _describe(error)
         if isinstance(error, GiveUp):
-            log.error("job %s of %s is given up: %s", job.id, job.queue, error)
             return (yield from self._dead_letter(core, reason))
         if isinstance(error, TryAgain):
-            delay, reason = error.delay, _one_line(str(error))
-        elif isinstance(error, JobAborted):
-            log.warning("job %s of %s was aborted: %s", job.id, job.queue, error.reason)
-            # A shutdown is no failure of the job, so there is no backoff.
-            delay = 0 if error.reason == "shutdown" else None
-        else:
-            log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
+            delay, reason = _delay(job, error), _one_line(str(error))
+        # A shutdown is no failure of the job, so there is no backoff.
+        elif isinstance(error, JobAborted) and error.reason == "shutdown":
+            delay = 0
         # NACK would take the job from the worker that has it now.
         if job.cancellation.reason not in ("cancelled", "lease-lost"):
             yield from core.nack([job.id], delay, reason or None, False, self.lease.token)
@@ -121,6 +163,41 @@ def put_back(core: Core, job: Job) -> Call[None]:
         yield from core.on_jobs("ENQUEUE", [job.id])
     except DisqueError as error:
         log.warning("job %s waits for its retry time: %s", job.id, error)
+
+
+def _log_failure(job: Job, error: BaseException) -> None:
+    if isinstance(error, GiveUp):
+        log.error("job %s of %s is given up: %s", job.id, job.queue, error)
+    elif isinstance(error, JobAborted):
+        log.warning("job %s of %s was aborted: %s", job.id, job.queue, error.reason)
+    elif not isinstance(error, TryAgain):
+        log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
+
+
+def _delay(job: Job, again: TryAgain) -> float | None:
+    """A delay that is computed from a deadline can be slightly negative."""
+    if again.delay is None:
+        return None
+    with suppress(TypeError):
+        if math.isfinite(delay := seconds(again.delay)):
+            return max(0, delay)
+    log.error("job %s of %s is retried after its backoff, since %r is no delay", job.id, job.queue, again.delay)
+    return None
+
+
+def _describe(error: BaseException) -> str:
+    """One line, and for an unexpected error the end of its stack trace."""
+    summary = _one_line(f"{type(error).__name__}: {error}")
+    if isinstance(error, (GiveUp, JobAborted, TryAgain)):
+        if error.__cause__ is None:
+            return summary
+        error = error.__cause__
+    # The first frame is the worker's.
+    frames = error.__traceback__ and (error.__traceback__.tb_next or error.__traceback__)
+    lines = traceback.format_exception(type(error), error, frames)
+    trace = "".join(line if len(line) <= 500 else f"{line[:500]}\n" for line in lines).rstrip()
+    room = max(1, LONGEST_REASON - len(summary.encode()) - 1)
+    return f"{summary}\n{trace.encode(errors='backslashreplace')[-room:].decode(errors='ignore')}"
 
 
 def _one_line(text: str) -> str:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
+from . import _tracing
 from ._core import AddOptions, Core, duration, milliseconds, option_words, plain
 from ._nodes import Address
 from ._protocol import Call, Word, to_fields, to_text
@@ -26,15 +27,17 @@ def add_many(
         raise TypeError("bodies must be a list of bodies, not one body")
     if not (bodies := list(bodies)):
         return []
-    words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
-    return [to_text(id) for id in (yield from core.command(words, patience=timeout))]
+    with _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies)) as sending:
+        options = {**options, "attributes": sending.attributes}
+        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
+        return [to_text(id) for id in (yield from core.command(words, patience=timeout))]
 
 
 def prepare(core: Core, queue: str, body: str | bytes, check_after: float, options: AddOptions) -> Call[str]:
     # A rollback would cancel the earlier job with the same key, and a commit queues the job at once.
-    for name in ("key", "delay"):
+    for name in ("key", "delay", "at"):
         if options.get(name) is not None:
-            raise ValueError(f"a prepared job cannot have a {name}")
+            raise ValueError(f"a prepared job cannot have the option {name}")
     return (yield from core.add(queue, body, 5.0, options, ["PREPARED", duration(check_after)]))
 
 
@@ -113,7 +116,7 @@ def _policy_value(value: object) -> str:
         return "yes" if value else "no"
     if isinstance(value, (tuple, list)):
         return "..".join(map(_policy_value, value))
-    if isinstance(value, (int, float)):
+    if isinstance(value, (int, float, timedelta)):
         return duration(value)
     if not isinstance(value, str):
         raise TypeError(f"a policy value cannot be of type {type(value).__name__}")

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from ._core import AddOptions, Core, renewal
+from ._core import AddOptions, Core, Duration, completion, renewal
 from ._nodes import Address
 from ._pool import process_name
 from ._protocol import Call, Word
+from ._results import JsonResult
 from ._work import log
 from .errors import DisqueError
 from .jobs import Job
@@ -46,11 +47,19 @@ class WorkerCore(Core):
 
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
         direct = super().ack(ids, token, result)
-        if result is None:
-            return self._through(direct, "ack", *ids, token=token)
-        return self._through(direct, "complete", *ids, result, token=token)
+        count: int
+        if result is not None and not isinstance(result, JsonResult):
+            count = yield from self._through(direct, "complete", *ids, result, token=token)
+            return count
+        # A handler that returns an object has always been acknowledged with `ack`.
+        previous = completion.set(None if result is None else (ids[0], result))
+        try:
+            count = yield from self._through(direct, "ack", *ids, token=token)
+            return count
+        finally:
+            completion.reset(previous)
 
-    def nack(self, ids: Sequence[str], delay: float | None, reason: str | None, dead: bool, token: int) -> Call[int]:
+    def nack(self, ids: Sequence[str], delay: Duration | None, reason: str | None, dead: bool, token: int) -> Call[int]:
         options = {"delay": delay, "reason": reason, "dead": dead or None, "token": token}
         given = {name: value for name, value in options.items() if value is not None}
         return self._through(super().nack(ids, delay, reason, dead, token), "nack", *ids, **given)

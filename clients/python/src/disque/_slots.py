@@ -99,14 +99,13 @@ class Slots:
 
     def _settle(self, delivery: LockedDelivery, outcome: Outcome) -> None:
         with delivery.lock:
-            self._disque._run(delivery.settle(self._core, outcome))
+            self._disque._run(delivery.settle(self._core, outcome, self._closed.is_set))
 
     def _fetch(self) -> None:
-        queues = self._functions._queues()
         failures = 0
         while not self._stopping.is_set():
             try:
-                jobs = self._disque.fetch(*queues, timeout=WAIT)
+                jobs = self._disque.fetch(*self._functions._fetch_order(), timeout=WAIT)
             except AccessDenied as error:
                 self.failure = error
                 return self._stopping.set()

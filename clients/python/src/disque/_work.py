@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
-from contextlib import AbstractContextManager
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager, ExitStack
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
-from . import _handlers
+from . import _handlers, _tracing
+from ._core import AddOptions, Duration, seconds
 from .jobs import Job
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from ._producer import Producer
+    from .tasks import Task, TaskDecorator
 
 log = logging.getLogger("disque.worker")
 
@@ -23,13 +31,22 @@ SHORTEST_PAUSE = 0.02
 LONGEST_PAUSE = 5.0
 
 F = TypeVar("F", bound=Callable[[Job], Any])
+P = ParamSpec("P")
+R = TypeVar("R")
 Around = Callable[[Job], AbstractContextManager[Any]]
+
+_current_job: ContextVar[Job] = ContextVar("current_job")
+
+
+def current_job() -> Job:
+    """The job that this task or handler runs for. Raises `LookupError` outside a worker."""
+    return _current_job.get()
 
 
 class TryAgain(Exception):
     """Raised by a function: the job is to be delivered again, after `delay` seconds if given. Nothing is reported."""
 
-    def __init__(self, reason: str = "", *, delay: float | None = None) -> None:
+    def __init__(self, reason: str = "", *, delay: Duration | None = None) -> None:
         super().__init__("" if reason is None else reason)
         self.delay = delay
 
@@ -41,12 +58,19 @@ class GiveUp(Exception):
 class Functions(Generic[F]):
     """Which function does the jobs of which queue."""
 
+    _open: Callable[[], Any]
+    #: The method of `Task` that is a handler for this kind of worker.
+    _task_handler = "_run"
+
     def __init__(self, time_limit: float | None = None) -> None:
         _check_time_limit(time_limit)
         self.time_limit = time_limit
         self._time_limits: dict[str, float | None] = {}
         self.by_queue: dict[str, F] = {}
         self._around: list[Around] = []
+        self._task_queues: list[str] = []
+        self._task_turn = 0
+        self._task_producer: Producer | None = None
 
     def on(self, *queues: str, time_limit: float | None = None) -> Callable[[F], F]:
         """Makes the function below do the jobs of these queues. Queues that were named first are served first.
@@ -66,6 +90,38 @@ class Functions(Generic[F]):
 
         return register
 
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+
+    @overload
+    def task(
+        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[AddOptions]
+    ) -> TaskDecorator: ...
+
+    def task(self, function: Any = None, /, *, queue: str | None = None, time_limit: Duration | None = None, **options: Any) -> Any:
+        """Makes the function below a `Task`, with a queue of its own that has the function's name unless `queue` is given.
+
+        `options` are those of `Disque.add`. By default a job is dead-lettered after five attempts, and its result is kept for an hour.
+        """
+        # These modules import this one.
+        from ._producer import Producer
+        from .tasks import Task
+
+        def register(function: Callable[..., Any]) -> Task[..., Any]:
+            if not callable(function):
+                raise TypeError("a task must be a function; name its queue with queue=")
+            _handlers.check(function)
+            self._task_producer = self._task_producer or Producer(self._open)
+            task: Task[..., Any] = Task(function, queue or function.__name__, self._task_producer, options)  # type: ignore[arg-type]
+            self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(getattr(task, self._task_handler))
+            self._task_queues.append(task.queue)
+            return task
+
+        return register if function is None else register(function)
+
     def around(self, hook: Around) -> Around:
         """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
 
@@ -73,6 +129,20 @@ class Functions(Generic[F]):
         """
         self._around.append(hook)
         return hook
+
+    def _enter_hooks(self, stack: ExitStack, job: Job) -> None:
+        stack.callback(_current_job.reset, _current_job.set(job))
+        stack.enter_context(_tracing.tracer.process(job))
+        for hook in self._around:
+            stack.enter_context(hook(job))
+
+    def _fetch_order(self) -> list[str]:
+        """Handlers have their order. After them the tasks take turns, so that none starves."""
+        if not (tasks := self._task_queues):
+            return self._queues()
+        self._task_turn = turn = (self._task_turn + 1) % len(tasks)
+        shared = set(tasks)
+        return [*(queue for queue in self._queues() if queue not in shared), *tasks[turn:], *tasks[:turn]]
 
     def _time_limit(self, queue: str) -> float | None:
         return self._time_limits.get(queue) or self.time_limit

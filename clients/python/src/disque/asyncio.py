@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _features, _fork, _handlers
+from . import _features, _fork, _handlers, _results, _signals
 from ._async_slots import AsyncSlots
 from ._async_wire import AsyncWire
 from ._core import AddOptions, Core
@@ -18,6 +18,7 @@ from ._loops import LoopCores
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._overrides import WorkerCore
 from ._protocol import Word, to_text
+from ._results import Then
 from ._supervisor import StopRequests, supervise
 from ._work import POLL, Functions, GiveUp, TryAgain, log
 from .jobs import End, Job
@@ -79,6 +80,10 @@ class Disque:
     async def complete(self, id: str, result: str | bytes, *, token: int = 0) -> int:
         """The job is done, and this came out. Who waits for it gets it from any node."""
         return await self._run(self._core.ack([id], token, result))
+
+    async def chain(self, id: str, successor: Then, *, token: int = 0) -> str:
+        """Acknowledges a job and adds its successor, in one atomic step. Returns the successor's ID."""
+        return await self._run(self._core.chain(id, token, _results.encode(successor.result), successor))
 
     async def wait(self, *ids: str, timeout: float = 30.0) -> list[End]:
         """Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`."""
@@ -247,6 +252,8 @@ class Disque:
 class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
     """As `disque.Worker`, with coroutines in tasks."""
 
+    _task_handler = "_run_async"
+
     def __init__(
         self,
         nodes: str | Iterable[str] = "localhost:7711",
@@ -272,17 +279,23 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         self._stopping = asyncio.Event()
 
     def stop(self) -> None:
-        """Ends `run`."""
+        """Ends `run`, or the next one if the worker is not running."""
         self._stopping.set()
 
     async def run(self) -> None:
-        """Works until it is stopped, by `stop`, SIGTERM or SIGINT."""
-        await self._work(StopRequests())
+        """Works until it is stopped, by `stop`, SIGTERM or SIGINT. The application's own signal handlers are called too."""
+        try:
+            await self._work(StopRequests())
+        finally:
+            self._stopping = asyncio.Event()
 
     def run_processes(self, processes: int) -> None:
         """Blocks, and runs the worker in child processes with an event loop each. One that dies is replaced."""
         self._check()
-        supervise(lambda requests: asyncio.run(self._work(requests)), processes, self._poll)
+        try:
+            supervise(lambda requests: asyncio.run(self._work(requests)), processes, self._poll)
+        finally:
+            self._stopping = asyncio.Event()
 
     def _check(self) -> None:
         self._queues()
@@ -296,16 +309,8 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
 
     async def _work(self, requests: StopRequests) -> None:
         self._check()
-        loop = asyncio.get_running_loop()
-        async with self._open() as disque:
-            with ExitStack() as handlers:
-                for number in requests.signals:
-                    # This fails outside the main thread, and on a system without signals.
-                    with suppress(NotImplementedError, RuntimeError, ValueError):
-                        loop.add_signal_handler(number, requests.on_signal, number)
-                        handlers.callback(loop.remove_signal_handler, number)
-                        _fork.reset_signal_in_child(number, wakes_loop=True)
-                requests.unblock()
+        with _signals.shared(requests):
+            async with self._open() as disque:
                 slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, self.tasks)
                 log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self.by_queue))
                 try:
@@ -328,8 +333,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         result = None
         try:
             with ExitStack() as stack:
-                for hook in self._around:
-                    stack.enter_context(hook(job))
+                self._enter_hooks(stack, job)
                 result = await _handlers.resolve(self.by_queue[job.queue](job))
         except (KeyboardInterrupt, GeneratorExit):
             raise

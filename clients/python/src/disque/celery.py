@@ -382,6 +382,7 @@ class Transport(virtual.Transport):
         self._seeds = _celery_settings.broker_seeds(client)
         _celery_settings.redact_broker_info(client)
         _celery_settings.keep_urls_whole_on_failover(client)
+        self._options = client.transport_options
         self.disque = self._open_client()
         self.leases = Leases()
         self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "", _to_pattern)
@@ -395,7 +396,7 @@ class Transport(virtual.Transport):
         _extend_worker()
 
     def _open_client(self) -> Disque:
-        options = self.client.transport_options
+        options = self._options
         disque = open_client(self._seeds, options.get("socket_timeout"), options.get("socket_connect_timeout"))
         disque._core.pool.name = options.get("client_name") or process_name()
         return disque
@@ -407,7 +408,7 @@ class Transport(virtual.Transport):
             self._closed.set()
         self._threads = []
         self._loop = self._timer = None
-        self.disque._core.pool.name = self.client.transport_options.get("client_name") or process_name()
+        self.disque._core.pool.name = self._options.get("client_name") or process_name()
         # The parent's messages and binding records must not be renewed, requeued or deleted from here.
         self.leases.after_fork()
         self.bindings.after_fork()

@@ -29,12 +29,12 @@ def main(arguments: list[str] | None = None) -> int:
     # As with `python -m`, modules of the current directory are found.
     sys.path.insert(0, os.getcwd())
     try:
-        worker = getattr(importlib.import_module(module), name or "worker")
+        application = importlib.import_module(module)
     except ModuleNotFoundError as error:
-        if error.name != module:
+        if not f"{module}.".startswith(f"{error.name}."):
             raise
         parser.error(f"there is no module {module} here")
-    except AttributeError:
+    if (worker := getattr(application, name or "worker", None)) is None:
         parser.error(f"{module} has no {name or 'worker'}")
     try:
         if isinstance(worker, disque_asyncio.Worker):

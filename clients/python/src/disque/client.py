@@ -7,10 +7,11 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _features
+from . import _features, _results
 from ._core import AddOptions, Core
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._protocol import Word, to_text
+from ._results import Then
 from ._wire import BlockingWire
 from .jobs import End, Job
 from .records import Binding, DeadLetter, Missed, Policy, Schedule
@@ -27,7 +28,7 @@ class Disque:
     >>> disque.add("emails", "welcome alice", delay=60)
 
     It talks to the node that serves best and finds another when that one dies or leaves. Threads may share it.
-    Durations are seconds. `add` never sends a job twice.
+    Durations are seconds, and job options also take a `timedelta`. `add` never sends a job twice.
     """
 
     def __init__(
@@ -55,7 +56,7 @@ class Disque:
     ) -> str:
         """Adds a job and returns its ID.
 
-        `timeout`: how long the copies on other nodes may take. `delay`: the job waits before it is delivered. `retry`: a job
+        `timeout`: how long the copies on other nodes may take. `delay`: the job waits before it is delivered. `at`: or until this time. `retry`: a job
         that is not acknowledged is delivered again after so long; 0 is never. `ttl`: it lives at most so long. `replicate`: on
         how many nodes it is. `max_len`: refuse it if the queue has so many. `asynchronous`: do not wait for copies. `sync`:
         wait until all copies are on disk. `attributes`: texts beside the body, which old servers leave out.
@@ -88,6 +89,10 @@ class Disque:
     def complete(self, id: str, result: str | bytes, *, token: int = 0) -> int:
         """The job is done, and this came out. Who waits for it gets it from any node."""
         return self._run(self._core.ack([id], token, result))
+
+    def chain(self, id: str, successor: Then, *, token: int = 0) -> str:
+        """Acknowledges a job and adds its successor, in one atomic step. Returns the successor's ID."""
+        return self._run(self._core.chain(id, token, _results.encode(successor.result), successor))
 
     def wait(self, *ids: str, timeout: float = 30.0) -> list[End]:
         """Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`."""

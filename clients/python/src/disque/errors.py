@@ -119,6 +119,10 @@ class JobFailed(DisqueError):
         return f"job {self.id} ended without a result: {self.reason}"
 
 
+class NoResult(DisqueError):
+    """A task has succeeded, but its result was too large, was not JSON, or was evicted."""
+
+
 class CommitUnconfirmed(DisqueError):
     """The block of `prepared` succeeded, but its job may not be queued. Call `enqueue(id)`, or leave it to the status check."""
 

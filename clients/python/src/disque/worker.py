@@ -30,7 +30,7 @@ class Worker(Functions[Callable[[Job], Any]]):
     ...     print(job.text)
     >>> worker.run()
 
-    A function that returns has done its job, and a text or bytes that it returns are the result for whoever waits. If it raises, the job is given back, to be tried again; `TryAgain` and `GiveUp` say
+    A function that returns has done its job, and the text, bytes or JSON value that it returns is the result for whoever waits. If it raises, the job is given back, to be tried again; `TryAgain` and `GiveUp` say
     more. While a function works, the lease of its job is renewed. SIGTERM and SIGINT stop the worker: it fetches nothing more,
     functions have `grace` seconds to end, and what is still under way then is given back.
     """
@@ -62,7 +62,7 @@ class Worker(Functions[Callable[[Job], Any]]):
         self._hurry = threading.Event()
 
     def stop(self) -> None:
-        """Ends `run`, from any thread; said twice, without waiting for functions."""
+        """Ends `run`, from any thread; said twice, without waiting for functions. If the worker is not running, it ends the next `run`."""
         if self._stopping.is_set():
             self._hurry.set()
         self._stopping.set()
@@ -72,9 +72,11 @@ class Worker(Functions[Callable[[Job], Any]]):
         self._queues()
         if self.threads < 1:
             raise ValueError("threads must be at least 1")
-        if processes > 1:
-            return supervise(self._work, processes, self._poll)
-        self._work(StopRequests())
+        try:
+            supervise(self._work, processes, self._poll) if processes > 1 else self._work(StopRequests())
+        finally:
+            # Threads that were left to their handlers keep the old events.
+            self._stopping, self._hurry = threading.Event(), threading.Event()
 
     def _poll(self, requests: StopRequests) -> None:
         requests.check_supervisor()
@@ -117,8 +119,7 @@ class Worker(Functions[Callable[[Job], Any]]):
         result = None
         try:
             with ExitStack() as stack:
-                for hook in self._around:
-                    stack.enter_context(hook(job))
+                self._enter_hooks(stack, job)
                 result = _handlers.resolve_blocking(self.by_queue[job.queue](job))
         except BaseException as error:
             return Outcome(error=error)

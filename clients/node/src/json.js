@@ -1,0 +1,38 @@
+// Values as JSON, without the silent `{}` that JSON.stringify makes of some.
+
+'use strict';
+
+const { types } = require('node:util');
+
+/** @param {any} value */
+const kindOf = (value) => value?.constructor?.name ?? typeof value;
+
+/** Throws for a value whose content JSON would drop. @param {any} value */
+function refuseOpaque(value) {
+  if (typeof value?.toJSON === 'function') return;
+  if (typeof value?.then === 'function') throw new TypeError('a promise cannot be sent as JSON; is an await missing?');
+  if (types.isMap(value) || types.isSet(value) || types.isGeneratorObject(value)) {
+    throw new TypeError(`a ${kindOf(value) || 'generator'} cannot be sent as JSON; convert it to an array or a plain object`);
+  }
+}
+
+/** JSON in which nothing is dropped but undefined properties. Undefined itself becomes null. @param {unknown} value */
+function exactJson(value) {
+  return JSON.stringify(value ?? null, (_, each) => {
+    refuseOpaque(each);
+    const isLost = ['function', 'symbol'].includes(typeof each) || (typeof each === 'number' && !Number.isFinite(each));
+    if (isLost) throw new TypeError(`${typeof each === 'number' ? each : `a ${typeof each}`} cannot be sent as JSON`);
+    return each;
+  });
+}
+
+/** The JSON of data. An instance of a class, such as an HTTP response, is rarely meant as a result. @param {any} value */
+function dataJson(value) {
+  const prototype = typeof value === 'object' ? Object.getPrototypeOf(value) : null;
+  // This also recognizes the plain objects of another realm, as in Jest.
+  const isData = Array.isArray(value) || !prototype || !Object.getPrototypeOf(prototype) || typeof value.toJSON === 'function';
+  if (!isData) throw new TypeError(`a ${kindOf(value)} is not a JSON value`);
+  return exactJson(value);
+}
+
+module.exports = { refuseOpaque, exactJson, dataJson };

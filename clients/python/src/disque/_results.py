@@ -1,0 +1,64 @@
+"""What a handler returns, as the result of its job."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from . import _tracing
+from ._core import AddOptions, option_words
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class Then:
+    """Returned by a handler: acknowledge the job and add this successor, in one atomic step.
+
+    It takes the options of `Disque.add`. `result` is the result of the job that ends.
+    """
+
+    def __init__(self, queue: str, body: str | bytes, *, result: object = None, **options: Unpack[AddOptions]) -> None:
+        if not isinstance(queue, str) or not isinstance(body, (str, bytes)):
+            raise TypeError("a successor needs the name of a queue, and text or bytes as its body")
+        option_words(**options)  # A mistake is raised in the handler, where it has a stack trace.
+        self.queue = queue
+        self.body = body
+        self.result = result
+        self.options = options
+        self._trace = _tracing.tracer.current()
+
+
+class JsonResult(bytes):
+    """A result that was returned as an object."""
+
+
+def encode(result: object) -> bytes | None:
+    """Raise `TypeError` or `ValueError` for a value that is not text, bytes or JSON."""
+    if result is None:
+        return None
+    if isinstance(result, (str, bytes, bytearray, memoryview)):
+        return result.encode() if isinstance(result, str) else bytes(result)
+    return JsonResult(json.dumps(result, default=_fields, allow_nan=False, separators=(",", ":")).encode())
+
+
+def _fields(value: object) -> dict[str, Any]:
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    raise TypeError(f"a value of type {type(value).__name__} is not JSON")
+
+
+def exact_json(value: object) -> str:
+    """JSON that reads back as `value`, except that tuples become lists."""
+    text = json.dumps(value, allow_nan=False, separators=(",", ":"))
+    pending = [value]
+    while pending:
+        if isinstance(each := pending.pop(), Mapping):
+            if not all(isinstance(key, str) for key in each):
+                raise TypeError("the keys of a JSON object must be text")
+            pending += each.values()
+        elif isinstance(each, (list, tuple)):
+            pending += each
+    return text

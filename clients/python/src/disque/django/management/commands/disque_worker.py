@@ -1,0 +1,38 @@
+"""`manage.py disque_worker`."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError
+from django.db import connections
+from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, task_backends
+from django.tasks.exceptions import InvalidTaskBackend
+
+from ....errors import DisqueError
+from ... import DisqueBackend
+
+
+class Command(BaseCommand):  # type: ignore[misc]
+    help = "Runs the tasks of a disque backend until SIGTERM or Ctrl-C."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        parser.add_argument("queues", nargs="*", help="served in this order; default: all of QUEUES, in turns")
+        parser.add_argument("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="an alias in TASKS")
+        parser.add_argument("--processes", type=int, default=1, metavar="N", help="how many processes (1)")
+        parser.add_argument("--threads", type=int, default=10, metavar="N", help="tasks at a time in each (10)")
+        parser.add_argument("--grace", type=float, default=30, metavar="SECONDS", help="for tasks after SIGTERM (30)")
+        parser.add_argument("--time-limit", type=float, metavar="SECONDS", help="for each task (none)")
+
+    def handle(self, *_: Any, **options: Any) -> None:
+        try:
+            backend = task_backends[options["backend"]]
+            if not isinstance(backend, DisqueBackend):
+                raise CommandError(f"the task backend {options['backend']!r} is not disque.django.DisqueBackend")
+            settings = {name: options[name] for name in ("threads", "grace", "time_limit")}
+            worker = backend.worker(options["queues"], **settings)
+            connections.close_all()  # Child processes must not share them.
+            worker.run(options["processes"])
+        except (DisqueError, InvalidTaskBackend, ValueError) as error:
+            raise CommandError(error) from error

@@ -1,0 +1,165 @@
+"""Functions that run as jobs, with their arguments and results as JSON."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import functools
+import inspect
+import json
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+
+from ._core import AddOptions, Duration, option_words, seconds
+from ._results import Then, exact_json
+from ._work import GiveUp, log
+from .errors import JobFailed, NoResult
+from .jobs import End, Job
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from ._producer import Producer
+
+__all__ = ["Task", "TaskHandle"]
+
+P = ParamSpec("P")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+#: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
+DEFAULTS: AddOptions = {"max_deliveries": 5, "keep": 3600}
+
+
+class TaskHandle(Generic[R_co]):
+    """One job of a task. Any process can get it from `Task.handle(id)`."""
+
+    def __init__(self, producer: Producer, id: str, *, is_kept: bool) -> None:
+        self.id = id
+        self._producer = producer
+        self._is_kept = is_kept
+
+    def __repr__(self) -> str:
+        return f"TaskHandle({self.id!r})"
+
+    def result(self, timeout: Duration = 30.0) -> R_co:
+        """Wait for what the function returns. Raises `TimeoutError`, or `JobFailed` if the job has failed for good."""
+        client = self._producer.blocking()
+        return self._decode(*client._run(client._core.wait([self.id], seconds(timeout), kept=self._is_kept)))
+
+    async def aresult(self, timeout: Duration = 30.0) -> R_co:
+        client = self._producer.asyncio()
+        return self._decode(*await client._run(client._core.wait([self.id], seconds(timeout), kept=self._is_kept)))
+
+    def cancel(self) -> None:
+        self._producer.blocking().cancel(self.id)
+
+    async def acancel(self) -> None:
+        await self._producer.asyncio().cancel(self.id)
+
+    def _decode(self, end: End) -> R_co:
+        if end.state == "open":
+            raise TimeoutError(f"job {self.id} has not ended yet")
+        if end.reason != "acknowledged":
+            raise JobFailed(self.id, end.reason or end.state)
+        if end.result is None:
+            raise NoResult(f"job {self.id} is done, but its result was not stored; the worker's log may say why")
+        result: R_co = json.loads(end.result)
+        return result
+
+
+class Task(Generic[P, R_co]):
+    """What `@worker.task` makes of a function. A job's body is a JSON object with the arguments by name."""
+
+    def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: AddOptions) -> None:
+        functools.update_wrapper(self, function)
+        option_words(**options)
+        self.function = function
+        self.queue = queue
+        self.options: AddOptions = {**DEFAULTS, **options}
+        self._producer = producer
+        self._signature = inspect.signature(function)
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
+        """Run the function here and now."""
+        return self.function(*args, **kwargs)
+
+    def using(self, **options: Unpack[AddOptions]) -> Task[P, R_co]:
+        """The same task with other options of `Disque.add`, such as `delay` or `at`."""
+        option_words(**options)
+        task = copy.copy(self)
+        task.options = {**self.options, **options}
+        return task
+
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
+        return self.handle(self._producer.blocking().add(self.queue, self._body(args, kwargs), **self.options))
+
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
+        return self.handle(await self._producer.asyncio().add(self.queue, self._body(args, kwargs), **self.options))
+
+    def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
+        """For a task or handler to return: this task is enqueued as that job is acknowledged."""
+        return Then(self.queue, self._body(args, kwargs), **self.options)
+
+    def handle(self, id: str) -> TaskHandle[R_co]:
+        return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")))
+
+    def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        arguments = self._signature.bind(*args, **kwargs).arguments
+        try:
+            return exact_json(arguments)
+        except (TypeError, ValueError) as error:
+            raise TypeError(f"the arguments of the task {self.queue} must be JSON: {error}") from None
+
+    def _arguments(self, job: Job) -> inspect.BoundArguments:
+        try:
+            named = job.json()
+            if not isinstance(named, dict):
+                raise TypeError("it is not a JSON object")
+            if unknown := named.keys() - self._signature.parameters.keys():
+                raise TypeError(f"unexpected argument {min(unknown)!r}")
+            given = inspect.BoundArguments(self._signature, named)  # type: ignore[arg-type, unused-ignore]
+            given.apply_defaults()
+            return self._signature.bind(*given.args, **given.kwargs)
+        except (TypeError, ValueError) as error:
+            raise GiveUp(f"the body does not fit the task {self.queue}: {error}") from None
+
+    def _run(self, job: Job) -> object:
+        """The handler in a thread worker."""
+        arguments = self._arguments(job)
+        returned = self.function(*arguments.args, **arguments.kwargs)
+        return self._finish(job, returned) if inspect.isawaitable(returned) else _encode(job, returned)
+
+    async def _run_async(self, job: Job) -> object:
+        """The handler in an asyncio worker, whose event loop a plain function would block."""
+        is_async = inspect.iscoroutinefunction(self.function)
+        return self._run(job) if is_async else await asyncio.to_thread(self._run, job)
+
+    async def _finish(self, job: Job, returned: object) -> object:
+        while inspect.isawaitable(returned):
+            returned = await returned
+        return _encode(job, returned)
+
+
+class TaskDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+
+
+def _encode(job: Job, returned: object) -> object:
+    if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
+        return returned  # The worker refuses it.
+    try:
+        result = exact_json(returned.result if isinstance(returned, Then) else returned)
+    except (TypeError, ValueError) as error:
+        # The function has done its work, so the job must not run again.
+        log.error("the result of job %s of %s is discarded: %s", job.id, job.queue, error)
+        result = None
+    if not isinstance(returned, Then):
+        return result
+    then = copy.copy(returned)
+    then.result = result
+    return then
