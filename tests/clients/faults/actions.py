@@ -7,6 +7,7 @@ import time
 URL = os.environ["FAULTS_URL"]
 RETRY = int(os.environ["FAULTS_RETRY"])
 IS_PRODUCER = os.environ["FAULTS_ROLE"] == "add"
+IS_EMBEDDED = os.environ["FAULTS_ROLE"] == "serve"
 TLS_FILES = [os.environ[f"FAULTS_{name}"] for name in ("CA", "CERT", "KEY")] if "FAULTS_CA" in os.environ else []
 
 
@@ -41,6 +42,11 @@ def finish(name, action):
     return "x" * 70_000 if action == "big" else None
 
 
+def hold(name):
+    while not os.path.exists(os.path.join(os.environ["FAULTS_DIR"], name)):
+        time.sleep(0.02)
+
+
 def add_in_child(add, name):
     if not (child := os.fork()):
         try:
@@ -54,6 +60,8 @@ def handle(body, add):
     name, action = begin(body)
     if action == "sleep":
         time.sleep(2)
+    if action == "hold":
+        hold(name)
     if action == "fork":
         add_in_child(add, name)
     return finish(name, action)

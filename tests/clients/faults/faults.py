@@ -7,10 +7,13 @@ import time
 from processes import LONG_RETRY, PATIENCE, RETRY, wait_until
 from workers import REQUEUE_ON_GROUP_SIGNAL
 
+#: Longer than a client tries the nodes for one command.
+OUTAGE = 4
 
-def lose_node(cell, fault, *, tls=False):
+
+def lose_node(cell, fault, **options):
     """Apply `fault` to the node that the worker uses, while jobs are running, queued and being added."""
-    cell.start(3, tls=tls)
+    cell.start(3, **options)
     node = wait_until(lambda: next((node for node in cell.nodes if node.blocked_clients()), None), "the worker waits")
     cell.wait_started(cell.add("sleep"))
     cell.add_many(50, "ok")
@@ -21,8 +24,8 @@ def lose_node(cell, fault, *, tls=False):
     return node, seconds
 
 
-def killed(cell, *, tls=False):
-    _, seconds = lose_node(cell, lambda node: node.kill(), tls=tls)
+def killed(cell, **options):
+    _, seconds = lose_node(cell, lambda node: node.kill(), **options)
     cell.wait_acknowledged()
     return seconds
 
@@ -116,4 +119,49 @@ def tls(cell):
     return killed(cell, tls=True)
 
 
-FAULTS = {fault.__name__: fault for fault in (restarts, frozen, killed, drained, tls, poison, fork, signals)}
+def balancer(cell):
+    """Failover when a load balancer is the only address that clients can reach."""
+    return killed(cell, balanced=True)
+
+
+def outage(cell):
+    """The server is down while one job goes on and another ends."""
+    cell.start(1, retry=LONG_RETRY)
+    [node] = cell.nodes
+    ending = cell.add("hold")
+    cell.wait_started(ending)
+    cell.producer = cell.program("add", 2 * RETRY)
+    lasting = cell.add("hold")
+    cell.wait_started(lasting)
+    node.kill()
+    (cell.directory / ending).touch()
+    cell.wait_done([ending])
+    time.sleep(OUTAGE)
+    node.start()
+    since = time.monotonic()
+    wait_until(lambda: node.sees(0) and len(node.unfinished("first")) == 1, "the job that has ended is acknowledged")
+    seconds, renewals = time.monotonic() - since, node.renewals()
+    wait_until(lambda: node.renewals() > renewals, "the other one is renewed")
+    (cell.directory / lasting).touch()
+    cell.wait_acknowledged()
+    assert [cell.worker.seen["started"][name] for name in (ending, lasting)] == [1, 1], "a job ran twice"
+    return seconds
+
+
+def embedded(cell):
+    """SIGTERM to a web server that also runs the worker."""
+    cell.start(1, retry=LONG_RETRY, role="serve")
+    name = cell.add("sleep")
+    cell.wait_started(name)
+    cell.worker.process.terminate()
+    status = cell.worker.process.wait(PATIENCE)
+    cell.worker.reader.join(PATIENCE)
+    assert status in (0, -signal.SIGTERM), f"the server exited with status {status}"
+    assert cell.worker.seen["done"][name] == 1, "the running job was not finished"
+    cell.wait_acknowledged()
+
+
+FAULTS = {
+    fault.__name__: fault
+    for fault in (restarts, frozen, outage, killed, drained, tls, balancer, embedded, poison, fork, signals)
+}

@@ -2,6 +2,8 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { createServer } from 'node:http';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 
@@ -30,6 +32,9 @@ const ACTIONS = {
   fail: () => Promise.reject(new Error('this job always fails')),
   exit: () => Promise.reject(undefined),
   big: () => 'x'.repeat(70_000),
+  async hold(name) {
+    while (!existsSync(`${env.FAULTS_DIR}/${name}`)) await sleep(20);
+  },
   async fork(name) {
     const child = spawn(process.execPath, [process.argv[1]], { env: { ...env, FAULTS_ROLE: 'add' }, stdio: ['pipe', 'ignore', 'inherit'] });
     child.stdin.end(`first ${name}.child ok\n`);
@@ -46,5 +51,6 @@ async function handle(job) {
   return result;
 }
 
+if (env.FAULTS_ROLE === 'serve') createServer().listen(0, '127.0.0.1');
 if (env.FAULTS_ROLE === 'add') await produce();
 else await new Worker(env.FAULTS_URL, { tls, concurrency: 4 }).handle(['first', 'second'], handle).run();

@@ -5,12 +5,17 @@ import contextlib
 import os
 import pathlib
 import random
+import re
 import signal
 import socket
 import ssl
 import subprocess
+import sys
 import threading
 import time
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[3] / "clients/python/tests"))
+from balancer import Balancer, hidden  # noqa: E402
 
 PATIENCE = 60
 RETRY = 3
@@ -58,12 +63,14 @@ def read_reply(file):
 
 
 class Node:
-    def __init__(self, directory, port, seeds, tls):
+    def __init__(self, directory, port, seeds, tls, is_hidden):
         self.port, self.tls = port, tls
         self.url = f"{'disques' if tls else 'disque'}://127.0.0.1:{port}"
         self.directory = directory / str(port)
         self.directory.mkdir()
         self.options = ["--bind", "127.0.0.1", "--dir", self.directory, "--appendonly", "yes"]
+        if is_hidden:
+            self.options += hidden(port, free_port())
         if len(seeds) > 1:
             self.options += ["--cluster-seeds", *(f"127.0.0.1:{seed}" for seed in seeds)]
         if tls:
@@ -104,6 +111,10 @@ class Node:
         fields = self.ask("QSTAT", "first") or []
         return dict(zip(fields[::2], fields[1::2], strict=True)).get(b"blocked", 0)
 
+    def renewals(self):
+        found = re.search(rb"cmdstat_working:calls=(\d+)", self.ask("INFO", "commandstats"))
+        return int(found[1]) if found else 0
+
     def unfinished(self, queue):
         return self.ask("JSCAN", "BUSYLOOP", "QUEUE", queue, "STATE", "queued", "STATE", "active")[1]
 
@@ -111,9 +122,9 @@ class Node:
 class Program:
     """A worker program in a process group of its own. `seen[word][name]` counts its lines `word name`."""
 
-    def __init__(self, command, role, node, directory, retry):
-        environment = {"FAULTS_ROLE": role, "FAULTS_URL": node.url, "FAULTS_RETRY": str(retry)}
-        if node.tls:
+    def __init__(self, command, role, url, directory, retry):
+        environment = {"FAULTS_ROLE": role, "FAULTS_URL": url, "FAULTS_RETRY": str(retry), "FAULTS_DIR": str(directory)}
+        if url.startswith("disques:"):
             environment |= {"FAULTS_CA": CA, "FAULTS_CERT": CERT, "FAULTS_KEY": KEY}
         self.log = directory / f"{role}.log"
         self.seen = {word: collections.Counter() for word in ("added", "failed", "started", "done")}
@@ -154,19 +165,20 @@ class Cell(contextlib.ExitStack):
         self.name, self.command, self.directory = name, command, directory
         self.count = 0
 
-    def start(self, nodes, *, tls=False, retry=RETRY):
+    def start(self, nodes, *, tls=False, retry=RETRY, balanced=False, role="work"):
         ports = [free_port() for _ in range(nodes)]
         self.nodes = []
         for port in ports:
-            self.nodes.append(Node(self.directory, port, ports, tls))
+            self.nodes.append(Node(self.directory, port, ports, tls, balanced))
             self.callback(self.nodes[-1].kill)
         wait_until(lambda: all(node.sees(nodes - 1) for node in self.nodes), "the cluster is up")
+        self.url = f"disque://{self.enter_context(Balancer(ports)).address}" if balanced else self.nodes[0].url
         self.producer = self.program("add", retry)
-        self.worker = self.program("work", retry)
+        self.worker = self.program(role, retry)
         self.wait_done([self.add("ok")])
 
     def program(self, role, retry=RETRY):
-        program = Program(self.command, role, self.nodes[0], self.directory, retry)
+        program = Program(self.command, role, self.url, self.directory, retry)
         self.callback(program.kill)
         return program
 

@@ -35,6 +35,8 @@ def with_asyncio():
         name, action = actions.begin(job.text)
         if action == "sleep":
             await asyncio.sleep(2)
+        if action == "hold":
+            await asyncio.to_thread(actions.hold, name)
         if action == "fork":
             await client.length("first")  # The child inherits an open connection.
             await asyncio.to_thread(actions.add_in_child, add, name)
@@ -43,8 +45,23 @@ def with_asyncio():
     return worker, add
 
 
+async def web_application(scope, receive, send):
+    """Only the lifespan of an ASGI application."""
+    await receive()
+    running = asyncio.create_task(worker.run() if sys.argv[1] == "asyncio" else asyncio.to_thread(worker.run))
+    await send({"type": "lifespan.startup.complete"})
+    await receive()
+    worker.stop()
+    await running
+    await send({"type": "lifespan.shutdown.complete"})
+
+
 worker, add = {"threads": with_threads, "asyncio": with_asyncio}[sys.argv[1]]()
 if actions.IS_PRODUCER:
     actions.produce(add)
+elif actions.IS_EMBEDDED:
+    import uvicorn
+
+    uvicorn.run(web_application, host="127.0.0.1", port=0, lifespan="on")
 else:
     sys.exit(disque.cli.main(["__main__:worker", "--processes", "2"]))
