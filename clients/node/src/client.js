@@ -6,7 +6,7 @@ const { Cluster } = require('./cluster.js');
 const { listDeadLetters } = require('./dead-letters.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
-const { dataJson } = require('./json.js');
+const { exactJson } = require('./json.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
 const { end, fields, isUnknownForm, schedule } = require('./replies.js');
 const { Task } = require('./task.js');
@@ -261,7 +261,7 @@ class Disque {
     const { timeout = 5000, attributes } = adding;
     return tracing.tracer.send({ queue, attributes, parent }, async (attributes) => {
       const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...attributeOptions({ attributes })];
-      const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? dataJson(result))), 'THEN', ...add];
+      const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
       // The server adds one successor however often this is sent.
       return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
     });
@@ -450,7 +450,7 @@ function fence(token) {
 function resultOption(result) {
   if (result === undefined || result === null) return [];
   const isOpaque = textOrBytes(result) === undefined && typeof result === 'object' && (!result.toString || /\[object \w+\]/.test(String(result)));
-  return ['RESULT', isOpaque ? dataJson(result) : (textOrBytes(result) ?? result)];
+  return ['RESULT', isOpaque ? exactJson(result) : (textOrBytes(result) ?? result)];
 }
 
 function isSyntaxError(error) {
