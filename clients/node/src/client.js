@@ -1,5 +1,7 @@
 // The client: jobs as calls.
 
+'use strict';
+
 const { StringDecoder } = require('node:string_decoder');
 
 const { Cluster } = require('./cluster.js');
@@ -443,8 +445,6 @@ class Disque {
 function fence(token) {
   return token ? ['TOKEN', token] : [];
 }
-
-'use strict';
 
 /** An object that has no text of its own becomes JSON, instead of "[object Object]". */
 function resultOption(result) {

@@ -1,5 +1,7 @@
 // Node discovery, failover, and the rules for sending a command again.
 
+'use strict';
+
 const { ConnectionFailed } = require('./connection.js');
 const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 const { Gateways } = require('./gateways.js');
@@ -405,8 +407,6 @@ class Cluster {
     return { priority, isBest: members.every((member) => member.priority >= priority) };
   }
 }
-
-'use strict';
 
 /**
  * @param {ConnectionFailed} error

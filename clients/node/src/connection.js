@@ -1,5 +1,7 @@
 // One pipelined connection, with a deadline for the handshake and for each reply.
 
+'use strict';
+
 const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
 
 const { Refused } = require('./errors.js');
@@ -159,8 +161,6 @@ class Connection {
     if (oldest && this.silence >= oldest.timeout) this.close(`no reply in ${oldest.timeout} ms`, true);
     this.silence += ms;
   }
-
-'use strict';
 
   close(reason = 'the connection was closed', timedOut = false) {
     if (this.failure) return;

@@ -1,5 +1,7 @@
 // Lists dead letters. Each waits in a queue on one node, so every node is asked.
 
+'use strict';
+
 const { Refused } = require('./errors.js');
 const { deadLetter } = require('./replies.js');
 
@@ -25,8 +27,6 @@ async function listDeadLetters(cluster, queue, deadQueue, count) {
     }
     return found;
   }
-
-'use strict';
 
   /** A node has replicas of the dead letters that wait on unreachable ones, as when a load balancer always chooses it. */
   async function replicasAt(/** @type {import('./connection.js').Address} */ node) {

@@ -1,5 +1,7 @@
 // One job in a worker, from its fetch until it is acknowledged or given back.
 
+'use strict';
+
 const { StringDecoder } = require('node:string_decoder');
 const { inspect } = require('node:util');
 

@@ -1,5 +1,7 @@
 // What can go wrong, as classes.
 
+'use strict';
+
 /** Everything that this package throws. */
 class DisqueError extends Error {
   get name() {
@@ -62,8 +64,6 @@ class JobAborted extends DisqueError {
 
 /** The server could not store what a handler returned. The job was acknowledged without a result. */
 class ResultDiscarded extends DisqueError {}
-
-'use strict';
 
 /** A task has succeeded, but its result was too large, was not JSON, or was evicted. */
 class NoResult extends DisqueError {}

@@ -3,6 +3,8 @@
 // A group needs the refusal to keep its order. Any other job is done once one attempt has succeeded: if late
 // acknowledgements were refused, a job that always outlasts its lease would run forever.
 
+'use strict';
+
 const { Refused } = require('./errors.js');
 
 /**
@@ -14,8 +16,6 @@ const isGrouped = ({ token, attempt }) => token > attempt;
 
 /** Whether the job is over, or with another worker. @param {unknown} error */
 const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANCELLED'].includes(error.code);
-
-'use strict';
 
 /**
  * Acknowledges with the token, and an ungrouped job without it if that is outdated.

@@ -1,8 +1,8 @@
 // Calling a generator function does not run its body, so a job handled by one must not be acknowledged.
 
-const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
-
 'use strict';
+
+const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
 
 /**
  * Returns `value`, or throws if it is a generator or a generator function.

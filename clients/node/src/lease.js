@@ -1,5 +1,7 @@
 // Renews the lease of a running job, and finds out when the job was cancelled or the lease is lost.
 
+'use strict';
+
 const { Refused } = require('./errors.js');
 const { fields, isUnknownForm } = require('./replies.js');
 const { startTimer } = require('./timing.js');
@@ -171,8 +173,6 @@ class Lease {
       return this.#working(node);
     }
   }
-
-'use strict';
 
   /** Renewals continue after the expiry, since they may still prevent a second run. @param {number} ms */
   #expireIn(ms) {

@@ -1,8 +1,8 @@
 // The addresses of nodes.
 
-const DEFAULT_PORT = 7711;
-
 'use strict';
+
+const DEFAULT_PORT = 7711;
 
 /** From `host:port`, `disque://user:password@host:port`, several of them in an array or with commas between. */
 function addresses(nodes) {

@@ -8,6 +8,8 @@
 //   blocking   one waiting GETJOB or WAITJOB per connection; the caller bounds their number
 //   raw        the same for commands that the application spells out
 
+'use strict';
+
 const { Connection, ConnectionFailed } = require('./connection.js');
 const { abortable } = require('./timing.js');
 
@@ -116,8 +118,6 @@ class Pool {
     }
     this.#onTick(this);
   }
-
-'use strict';
 
   close({ message, timedOut } = new ConnectionFailed('the client closed the connection')) {
     clearInterval(this.#timer);

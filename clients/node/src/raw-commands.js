@@ -1,5 +1,7 @@
 // Limits the connections of the commands that an application spells out, without letting blocked ones hold up others.
 
+'use strict';
+
 const { Semaphore, atMost } = require('./timing.js');
 
 /**
@@ -18,8 +20,6 @@ class RawCommands {
     this.#shared = new Semaphore(limit);
     this.#byName = new Map([...BLOCKED_AFTER.keys()].map((name) => [name, new Semaphore(limit)]));
   }
-
-'use strict';
 
   /**
    * @template T

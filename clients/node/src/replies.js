@@ -1,5 +1,7 @@
 // Replies of the server as objects.
 
+'use strict';
+
 const { Refused } = require('./errors.js');
 
 /** Whether the server does not know an option of the command. @param {unknown} error */
@@ -59,8 +61,6 @@ function schedule(reply) {
   const body = Buffer.from(pairs(reply).body);
   return { name, paused: state === 'paused', nextRun, lastRun, lastJob, schedule, tz, queue, body, missed, options };
 }
-
-'use strict';
 
 /**
  * The reply to SHOW, if the job is a dead letter.

@@ -7,17 +7,17 @@
 
 const { constants } = require('node:os');
 
-/** @type {('SIGTERM' | 'SIGINT')[]} */
+/** @type {NodeJS.Signals[]} */
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 /** How long the application gets to close its servers, after its workers have stopped. */
 const LINGER = 3000;
 
 /** @type {Set<(name: string) => void>} */
 const listeners = new Set();
-/** @type {'SIGTERM' | 'SIGINT' | undefined} A signal that only workers have heard. */
+/** @type {NodeJS.Signals | undefined} A signal that only workers have heard. */
 let unhandled;
 
-/** @param {'SIGTERM' | 'SIGINT'} name */
+/** @param {NodeJS.Signals} name */
 function dispatch(name) {
   if (process.listenerCount(name) === 1) unhandled ??= name;
   for (const listener of listeners) listener(name);
@@ -40,7 +40,7 @@ function onStopSignal(listener) {
   };
 }
 
-/** A program that only cleans up is left to finish. @param {'SIGTERM' | 'SIGINT'} name */
+/** A program that only cleans up is left to finish. @param {NodeJS.Signals} name */
 function endIfServing(name) {
   if (process.listenerCount(name) > 0 || !isServing()) return;
   process.kill(process.pid, name);

@@ -1,5 +1,7 @@
 // A temporary server for the tests of an application.
 
+'use strict';
+
 const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const { mkdtempSync, rmSync } = require('node:fs');
@@ -60,8 +62,6 @@ async function startupFailure(child, timeout) {
   await atMost(ended, timeout);
   return isReady ? undefined : output || `it logged nothing within ${timeout} ms`;
 }
-
-'use strict';
 
 /** @type {typeof import('./testing.d.ts').startServer} */
 async function startServer(options) {

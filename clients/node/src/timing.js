@@ -1,5 +1,7 @@
 // Waiting with deadlines and abort signals, without leaving timers or listeners behind.
 
+'use strict';
+
 /** The longest delay that `setTimeout` accepts; it fires at once for anything longer. */
 const MAX_DELAY = 2 ** 31 - 1;
 
@@ -96,8 +98,6 @@ class Semaphore {
     await atMost(granted, timeout, signal);
     return !this.#waiting.delete(grant);
   }
-
-'use strict';
 
   release() {
     const [next] = this.#waiting;

@@ -1,5 +1,7 @@
 // TLS options for one connection.
 
+'use strict';
+
 const { existsSync, readFileSync } = require('node:fs');
 const { isIP } = require('node:net');
 const { checkServerIdentity, createSecureContext } = require('node:tls');
@@ -52,8 +54,6 @@ function validateTls(options) {
     throw new TypeError(`the tls options are unusable; are cert and key a matching pair in PEM format? (${cause})`, { cause });
   }
 }
-
-'use strict';
 
 /**
  * Nodes announce IP addresses by default, and many certificates carry only DNS names. A node that is dialed by IP

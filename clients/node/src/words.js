@@ -1,5 +1,7 @@
 // Values and options as the words of commands.
 
+'use strict';
+
 const { types } = require('node:util');
 
 const { refuseOpaque } = require('./json.js');
@@ -88,8 +90,6 @@ const policyField = (name) => name.replace(/[A-Z]/g, (letter) => `-${letter.toLo
 
 /** `max-deliveries` becomes `maxDeliveries`. @param {string} field */
 const policyName = (field) => field.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
-
-'use strict';
 
 /** @param {import('./index.d.ts').Policy} policy */
 function policyOptions(policy) {

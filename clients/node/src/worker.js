@@ -1,5 +1,7 @@
 // The worker: fetches jobs, calls handlers, renews leases, ends in good order.
 
+'use strict';
+
 const { EventEmitter, setMaxListeners } = require('node:events');
 const { hostname } = require('node:os');
 
@@ -248,8 +250,6 @@ class Worker extends EventEmitter {
     console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : error);
   }
 }
-
-'use strict';
 
 function checkTimeLimit(limit) {
   return limit === undefined || typeof limit === 'function' ? limit : positive('timeLimit', limit);

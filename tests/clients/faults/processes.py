@@ -15,7 +15,7 @@ import threading
 import time
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[3] / "clients/python/tests"))
-from balancer import Balancer, hidden  # noqa: E402
+from balancer import Balancer, hidden
 
 PATIENCE = 60
 RETRY = 3

@@ -10,7 +10,7 @@ from typing import Any
 from ._core import AddOptions, Core, Duration, completion, renewal
 from ._nodes import Address
 from ._pool import process_name
-from ._protocol import Call, Word
+from ._protocol import Call, T, Word
 from ._results import JsonResult
 from ._work import log
 from .errors import DisqueError
@@ -26,7 +26,7 @@ class WorkerCore(Core):
         self._client = client
         self._signatures: dict[str, inspect.Signature] = {}
 
-    def _through(self, direct: Call[Any], name: str, *arguments: object, **options: object) -> Call[Any]:
+    def _through(self, direct: Call[T], name: str, *arguments: object, **options: object) -> Call[T]:
         method = getattr(self._client, name)
         try:
             signature = self._signatures.get(name) or self._signatures.setdefault(name, inspect.signature(method))
@@ -34,7 +34,8 @@ class WorkerCore(Core):
         except (TypeError, ValueError):
             pass
         else:
-            return (yield "call", partial(method, *arguments, **options))
+            result: T = yield "call", partial(method, *arguments, **options)
+            return result
         return (yield from direct)
 
     def add(
@@ -47,15 +48,12 @@ class WorkerCore(Core):
 
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
         direct = super().ack(ids, token, result)
-        count: int
         if result is not None and not isinstance(result, JsonResult):
-            count = yield from self._through(direct, "complete", *ids, result, token=token)
-            return count
+            return (yield from self._through(direct, "complete", *ids, result, token=token))
         # A handler that returns an object has always been acknowledged with `ack`.
         previous = completion.set(None if result is None else (ids[0], result))
         try:
-            count = yield from self._through(direct, "ack", *ids, token=token)
-            return count
+            return (yield from self._through(direct, "ack", *ids, token=token))
         finally:
             completion.reset(previous)
 
