@@ -272,8 +272,8 @@ class Delivery {
       error instanceof TryAgain ? { delay: this.#delayOf(error), reason: error.message || undefined } : { reason: describe(error) };
     try {
       const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, dead: error instanceof GiveUp });
-      // A second NACK would count as another failure.
-      await this.#persist(nack, (refusal) => isOutage(refusal) && !(refusal instanceof ReplyLost));
+      // Without a token, a second NACK could take the job from its next worker.
+      await this.#persist(nack, (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost)));
     } catch (refusal) {
       if (!(refusal instanceof Unsupported)) throw refusal;
       await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });

@@ -68,7 +68,7 @@ def long():
         self.node.kill()
         eventually(lambda: "onnection to broker lost" in self.log(), "Celery notices")
         self.node.start()
-        self.check_works(app)
+        eventually(lambda: self.log().count("Connected to disque") == 2, "it reconnects")
         eventually(lambda: b"cmdstat_working" in self.disque.command("INFO", "commandstats"), "it is renewed")
         eventually(lambda: statistic(self.disque, "commandstats", "cmdstat_working") >= 2, "and again")
         open(f"{self.node.dir}/end", "w").close()

@@ -74,8 +74,8 @@ class Delivery:
                     return (yield from self._succeed(core, outcome.result))
                 return (yield from self._fail(core, outcome.error, is_repeat=attempt > 0))
             except Exception as error:
-                # A second NACK would count as another failure.
-                is_safe = outcome.error is None or not isinstance(error, ReplyLost)
+                # Without a token, a second NACK could take the job from its next worker.
+                is_safe = outcome.error is None or self.lease.token or not isinstance(error, ReplyLost)
                 if not (isinstance(error, OUTAGES) and is_safe) or is_closed():
                     text = "job %s may be delivered again, since its outcome was not recorded: %s"
                     return log.warning(text, self.job.id, error)
