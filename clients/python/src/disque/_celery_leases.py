@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import Any
 
 from . import _fork
 from ._celery_cluster import log
@@ -55,13 +56,13 @@ def is_shutting_down() -> bool:
     return any(flag is not None and flag is not False for flag in flags)
 
 
-def running_tasks() -> set[str]:
-    """The job IDs of the tasks that this process's Celery worker runs."""
+def running_tasks() -> dict[str, Any]:
+    """The requests that this process's Celery worker runs, by job ID."""
     if not (state := sys.modules.get("celery.worker.state")):
-        return set()
+        return {}
     while True:
         try:
-            return {request.message.delivery_tag for request in list(state.active_requests)}
+            return {request.message.delivery_tag: request for request in list(state.active_requests)}
         except RuntimeError:  # Another thread has changed the set.
             continue
 
@@ -72,6 +73,8 @@ class Survivor:
     disque: Disque
     #: `None` if the task is done, and only its acknowledgement is missing.
     lease: Lease | None
+    #: The pool's record of the running task.
+    pool_job: Any = None
 
 
 class Survivors:
@@ -88,10 +91,17 @@ class Survivors:
         self._renewing = threading.Lock()
         self._has_thread = False
 
-    def renew(self, id: str, lease: Lease | None, disque: Disque) -> None:
+    def renew(self, id: str, lease: Lease | None, disque: Disque, request: Any) -> None:
         """Keep the lease for as long as the task runs."""
         if lease:
-            self._add(id, Survivor(disque, lease))
+            reference = getattr(request, "_apply_result", None)
+            self._add(id, Survivor(disque, lease, reference and reference()))
+
+    def remind_pool(self) -> None:
+        """Celery 5.4's prefork pool forgets its running tasks when it reconnects, and would never acknowledge them."""
+        for survivor in list(self._by_id.values()):
+            if isinstance(cache := getattr(survivor.pool_job, "_cache", None), dict) and not survivor.pool_job.ready():
+                cache.setdefault(survivor.pool_job._job, survivor.pool_job)
 
     def acknowledge(self, id: str, disque: Disque) -> None:
         self._add(id, Survivor(disque, None))

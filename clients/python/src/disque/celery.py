@@ -63,9 +63,9 @@ class QoS(virtual.QoS):
         ids = list(self._delivered)
         self._delivered.clear()
         # Celery closes its connection after an outage, and lets its tasks go on.
-        running = set() if is_shutting_down() else running_tasks()
-        for id in running.intersection(ids):
-            survivors.renew(id, self.channel.leases.take(id), self.channel.disque)
+        running = {} if is_shutting_down() else running_tasks()
+        for id in running.keys() & ids:
+            survivors.renew(id, self.channel.leases.take(id), self.channel.disque, running[id])
         self.channel.put_back([id for id in ids if id not in running])
         return []
 
@@ -420,6 +420,7 @@ class Transport(virtual.Transport):
 
     @operational_errors()
     def establish_connection(self) -> Any:
+        survivors.remind_pool()
         if self._closed.is_set():
             self._closed, self._threads = threading.Event(), []
             self.disque = self.bindings.disque = self._open_client()
