@@ -142,10 +142,7 @@ pub(super) const SECTIONS: [Section; 10] = [
             ("spill_cached_reads", "those that the page cache served without waiting"),
             ("spill_pending_reads", "reads that wait for the disk"),
             ("spill_read_errors", "reads that the system refused"),
-            (
-                "spill_corrupt_bodies",
-                "copies of jobs dropped because their bodies were corrupt or unreadable",
-            ),
+            ("spill_corrupt_bodies", "copies of jobs dropped because their bodies were corrupt"),
             ("loading_start_time", "start of loading, in Unix seconds"),
             ("loading_total_bytes", "bytes to load"),
             ("loading_loaded_bytes", "bytes loaded"),
@@ -225,6 +222,10 @@ pub(super) const SECTIONS: [Section; 10] = [
             ("cluster_links_cut_overflow", "links closed by `cluster-link-sendbuf-limit`"),
             ("cluster_links_cut_too_many", "links closed because there were too many"),
             ("cluster_links_cut_distrusted", "links closed for failed authentication"),
+            (
+                "cluster_unmet_seeds",
+                "seeds that a new node has not met, while it lacks nodes for three replicas",
+            ),
         ],
     },
 ];

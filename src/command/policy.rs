@@ -1,9 +1,11 @@
 //! What queues are told to do: QCONF, QPURGE, MOVE.
 
+use super::arguments;
+use super::error::CommandError;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::topics::WHERE;
-use super::{CommandError, arguments};
-use crate::engine::{MoveJobs, PolicyField, QConf, Request};
+use crate::engine::internal::Request;
+use crate::engine::{MoveJobs, PolicyField, QConf};
 use crate::types::Args;
 
 pub(super) const QCONF: CommandSpec = CommandSpec {
@@ -125,8 +127,13 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         }
         len @ 5.. if is("set") && len % 2 == 1 => {
             super::arguments::name_or_prefix(args.at(2))?;
-            let pairs = (3..len).step_by(2).map(|at| value(args.at(at), args.at(at + 1)));
-            let values = pairs.collect::<Result<_, _>>()?;
+            let mut values: Vec<(PolicyField, Box<[u8]>)> = Vec::new();
+            for at in (3..len).step_by(2) {
+                let (field, value) = value(args.at(at), args.at(at + 1))?;
+                // The last one counts. Each would be stored and sent with a copy of the name.
+                values.retain(|(earlier, _)| *earlier != field);
+                values.push((field, value));
+            }
             QConf::Set { queue: args.into_arg(2), values }
         }
         _ => return Err(CommandError::QconfSubcommand),
@@ -204,7 +211,7 @@ mod tests {
     #[test]
     fn an_unknown_field_is_answered_with_the_known_ones() {
         for line in ["QCONF SET q retri 5", "QCONF GET q retri", "QCONF DEL q retri"] {
-            let table = crate::command::CommandTable::new();
+            let table = crate::command::internal::CommandTable::new();
             let words: Vec<&str> = line.split(' ').collect();
             let answer = crate::command::testing::outcome(&table, &words);
             assert!(answer.starts_with("-ERR queues have no field 'retri'; the fields are: pause, retry, "));

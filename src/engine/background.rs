@@ -8,8 +8,8 @@
 //!
 //! Work that ends early need not be reported. The engine then looks at its work once in vain.
 
-use crate::engine::Engine;
 use crate::engine::api::effect::Effects;
+use crate::engine::internal::Engine;
 use crate::engine::store::job_scan::ScanSlots;
 use crate::types::UnixMillis;
 
@@ -38,7 +38,12 @@ const ALL: &[Work] = &[
     Work {
         name: "replication",
         next: |engine| engine.replicator.next_replication_work(&engine.store),
-        go_on: |engine, out| engine.replicator.do_replication_work(&mut engine.store, out),
+        go_on: |engine, out| {
+            engine.replicator.do_replication_work(&mut engine.store, out);
+            if engine.store.nodes.is_leaving() && engine.job_count() == 0 {
+                engine.replicator.report_drained(engine.store.rt.now);
+            }
+        },
     },
     Work {
         name: "admission",
@@ -75,6 +80,11 @@ impl Engine {
         self.store.scan_slots = ScanSlots::FULL;
         for work in ALL {
             (work.go_on)(self, out);
+        }
+        for (sender, message) in self.features.joining.take_deferred() {
+            if let Some(sender) = self.store.nodes.find_member(&sender) {
+                self.delivery_message(sender, message, out);
+            }
         }
         self.deliver_events(out);
         self.plan_work();

@@ -5,10 +5,11 @@ use std::io::{self, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 
 use super::handed::{Handed, Leaving};
+use super::http::Deliveries;
 use super::stream::Stream;
 use crate::acl::User;
 use crate::aof::Seq;
-use crate::command::CommandSpec;
+use crate::command::internal::CommandSpec;
 use crate::engine::ClientId;
 use crate::resp::{Output, Protocol, RequestReader};
 use crate::types::UnixMillis;
@@ -77,6 +78,8 @@ pub(crate) struct About {
     pub(crate) lib_ver: Vec<u8>,
     /// Who has logged in.
     pub(crate) user: Option<Arc<User>>,
+    /// The login came while the AOF was loading, so it was checked against users that may be out of date.
+    pub(crate) is_login_provisional: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(crate) fetched_queues: Vec<Vec<u8>>,
     pub(crate) transaction: Option<Transaction>,
@@ -84,6 +87,10 @@ pub(crate) struct About {
     pub(crate) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
     /// How much that was at its beginning.
     pub(crate) executing_bytes: usize,
+    /// The replies of its EXEC have exceeded the limit, so the connection ends with the transaction.
+    pub(crate) has_lost_replies: bool,
+    /// For an HTTP session: the jobs that have yet to reach the HTTP client.
+    pub(crate) relayed: Option<Arc<Deliveries>>,
 }
 
 /// Commands between MULTI and EXEC.

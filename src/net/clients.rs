@@ -6,11 +6,12 @@ use super::bus::Members;
 use super::client::{About, Awaited, Client, Closing, Hold, ReplyMode};
 use super::stream::Stream;
 use crate::acl::User;
-use crate::command::CommandSpec;
+use crate::command::internal::{CommandSpec, encode_reply};
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
 use crate::config::Configuration;
-use crate::engine::{ClientId, Effects, HandedJob, HelloNode, JobDetails, JobRow, Reply};
-use crate::resp::{Output, Value, write};
+use crate::engine::internal::{Effects, Reply};
+use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
+use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
 
 /// The connections by slot. The low bits of a [`ClientId`] are the slot, the rest is a number that was not used
@@ -170,7 +171,7 @@ impl Clients {
         }
         self.answer(id, acting, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
-            move |output: &mut Output| reply::encode(reply, effects, &context, output)
+            move |output: &mut Output| encode_reply(reply, effects, &context, output)
         });
         if let Reply::Jobs { rows, .. } = reply {
             self.note_handed(id, effects.rows(*rows));
@@ -234,6 +235,9 @@ impl Clients {
         let Some(client) = self.get_mut((id.0 & ((1 << SLOT_BITS) - 1)) as u32) else { return };
         if client.last_command.is_some_and(CommandSpec::fetches_jobs) {
             client.handed.hand(rows, client.output.len(), now);
+            if let Some(relayed) = &client.about.relayed {
+                relayed.add(rows);
+            }
         }
     }
 
@@ -277,9 +281,14 @@ impl Clients {
 
     /// Writes a reply of the shell's own.
     pub(crate) fn reply_value(&mut self, slot: u32, value: &Value) {
+        self.reply_with(slot, |protocol, out| value.encode(protocol, out));
+    }
+
+    /// The same for a reply that is encoded straight into the output.
+    pub(crate) fn reply_with(&mut self, slot: u32, encode: impl FnOnce(Protocol, &mut Vec<u8>)) {
         if let Some(client) = self.get_mut(slot) {
             if client.replies == ReplyMode::On {
-                value.encode(client.protocol, client.output.bytes_mut());
+                encode(client.protocol, client.output.bytes_mut());
             }
             self.mark_dirty(slot);
         }

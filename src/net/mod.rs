@@ -7,6 +7,7 @@ mod accept;
 mod allocator;
 mod aof;
 mod audit;
+mod barrier;
 mod bus;
 mod certificates;
 mod client;
@@ -40,6 +41,7 @@ mod spill;
 mod stream;
 mod tls;
 mod tokens;
+mod transaction;
 mod users;
 
 use std::fmt;
@@ -58,9 +60,11 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use crate::bus::NodesConf;
-use crate::command::{CommandTable, RenameError};
+use crate::command::RenameError;
+use crate::command::internal::CommandTable;
 use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
-use crate::engine::{Engine, Seed};
+use crate::engine::Seed;
+use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
 use bus::{BusListener, Resolver};
 use clock::Clock;
@@ -158,10 +162,12 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
+    server.announce_seeds();
     server.seal_links(&server.config.clone()).map_err(ServeError::Secret)?;
     server.load_certificates(&server.config.clone()).map_err(ServeError::Secret)?;
     server.open_audit_log().map_err(ServeError::Secret)?;
     server.start_users().map_err(ServeError::Secret)?;
+    server.follow_barrier();
     server.open_http();
     run_loop(server, &start_dir)
 }
@@ -434,7 +440,10 @@ fn start_again(delay: Millis, start_dir: &Path) -> ServeError {
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::force_capture();
-        tracing::error!("=== DISQUE BUG REPORT: {panic}\n{backtrace}");
+        let panic = panic.to_string().replacen('\n', " ", 1);
+        for line in std::iter::once(panic.as_str()).chain(backtrace.to_string().lines()) {
+            tracing::error!("=== DISQUE BUG REPORT: {line}");
+        }
         std::process::abort();
     }));
 }

@@ -8,9 +8,9 @@ use super::dispatch::Waiting;
 use super::server::Server;
 use super::sight;
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
-use crate::command::reply::refusal_text;
-use crate::command::{CommandError, CommandSpec};
-use crate::engine::{PolicyField, Refusal, Reply, Request, TopicRequest, stored};
+use crate::command::internal::{CommandError, CommandSpec, refusal_text};
+use crate::engine::internal::{Refusal, Reply, Request};
+use crate::engine::{PolicyField, TopicRequest};
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
 use crate::types::{Args, JobId, Span};
 
@@ -52,20 +52,19 @@ impl Server {
             return Ok(Standing::Unrestricted);
         }
         let may = user.may_send(spec, args);
-        if may.is_err()
-            && let Some(transaction) = &mut self.clients.acting(slot).about.transaction
-        {
-            // EXEC must not run a part of what was meant.
-            transaction.failed = true;
-        }
         may.map(|()| Standing::Restricted).map_err(|denied| self.deny_request(slot, &user, denied))
+    }
+
+    /// Whether the requests of a client are checked against its user's queues.
+    pub(super) fn is_restricted(&mut self, slot: u32) -> bool {
+        self.operator.needs_password && !self.clients.acting(slot).authenticated
     }
 
     /// Hands a request to the engine if it asks for no more than the user's queues.
     #[cold]
     #[inline(never)]
     pub(super) fn ask_within_limits(&mut self, slot: u32, request: Request<'_>, waiting: Waiting) {
-        let is_restricted = self.operator.needs_password && !self.clients.acting(slot).authenticated;
+        let is_restricted = self.is_restricted(slot);
         let mut room = Vec::new();
         let request =
             match if is_restricted { self.within_limits(slot, request, &mut room) } else { Ok(request) } {
@@ -89,7 +88,7 @@ impl Server {
     ) -> Result<Request<'a>, Vec<u8>> {
         let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
         // A denial would tell that the job exists.
-        acl::needs(&request, &mut |need| {
+        acl::internal::needs(&request, &mut |need| {
             if let Need::Job(id, _) = need
                 && self.engine.queue_of(&id).is_none()
                 && self.judge_need(&user, &request, need).is_err()
@@ -97,17 +96,9 @@ impl Server {
                 self.lookups.forget(&id);
             }
         });
-        self.judge(&user, &request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
+        self.authorize(slot, &request)?;
         if user.has_all_queues() {
             return Ok(request);
-        }
-        let mut has_long_name = false;
-        acl::needs(&request, &mut |need| {
-            has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
-        });
-        if has_long_name && !matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_))
-        {
-            return Err(NAME_IS_TOO_LONG.into());
         }
         let is_own = |name: &[u8]| user.may(Need::Queue(name, Right::Both), |_| None).is_ok();
         if !self.engine.policies().is_within_share(&request, is_own) {
@@ -117,7 +108,7 @@ impl Server {
             // A trace that does not tell its queue may be anybody's.
             *id = id.filter(|id| user.may_read(self.engine.queue_of(id).unwrap_or(b"*")));
         }
-        if let Request::Fenced(fenced) = &request
+        if let Request::Fenced(fenced, _) = &request
             && self.lookups.queue_of(&fenced.id, &self.engine).is_none()
         {
             return Err(refusal_text(self.refusal_of_token(fenced.id)).into_owned());
@@ -126,9 +117,25 @@ impl Server {
         sight::without_unknown_jobs(request, is_unknown, room).map_err(|why| refusal_text(why).into_owned())
     }
 
+    /// Whether the user of a client may make a request. A denial is logged.
+    pub(super) fn authorize(&mut self, slot: u32, request: &Request<'_>) -> Result<(), Vec<u8>> {
+        let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
+        self.judge(&user, request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
+        let mut has_long_name = false;
+        acl::internal::needs(request, &mut |need| {
+            has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
+        });
+        let only_removes = matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_));
+        if has_long_name && !only_removes && !user.has_all_queues() {
+            Err(NAME_IS_TOO_LONG.into())
+        } else {
+            Ok(())
+        }
+    }
+
     /// Why a command with a token fails for a job that no node has. The engine would forward the command unchecked.
     fn refusal_of_token(&mut self, id: JobId) -> Refusal {
-        match self.query(Request::Working { id: Some(id), lease: None }) {
+        match self.query(Request::Working { id: Some(id), lease: None, progress: None }) {
             Some(Reply::Refused(Refusal::Cancelled)) => Refusal::Cancelled,
             _ => Refusal::Stale,
         }
@@ -141,7 +148,7 @@ impl Server {
             user.may_run_named("addjob")?;
         }
         let mut outcome = Ok(());
-        acl::needs(request, &mut |need: Need<'_>| {
+        acl::internal::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
                 outcome = self.judge_need(user, request, need);
             }
@@ -176,7 +183,7 @@ impl Server {
             }
             // Dead letters go back to the queues that send theirs to this one.
             (Request::Move { from, .. }, Need::AllQueues) => {
-                let mut senders = stored::rows(&self.engine).filter(|row| {
+                let mut senders = self.engine.stored().rows().filter(|row| {
                     *row.field == *PolicyField::DeadQueue.name().as_bytes() && row.value == Some(from)
                 });
                 from.strip_suffix(b".dead").is_none_or(may_write) && senders.all(|row| may_write(&row.queue))
@@ -219,7 +226,10 @@ impl Server {
                 now.is_none_or(|now| !now.has_kept_rights_of(earlier.as_ref().unwrap_or(earlier_default)));
             let holds_commands = client.about.transaction.is_some() || !client.about.executing.is_empty();
             let is_midway = client.blocked || client.is_monitor || holds_commands;
-            let is_gone = earlier.is_some() && now.is_none();
+            let is_outdated = |earlier| now.is_some_and(|now| !Arc::ptr_eq(now, earlier));
+            let is_gone = earlier.as_ref().is_some_and(|earlier| {
+                now.is_none() || client.about.is_login_provisional && is_outdated(earlier)
+            });
             client.about.user = earlier.and(now.cloned());
             client.authenticated = client.about.user.as_ref().is_some_and(|user| user.is_unrestricted());
             if is_gone || (has_lost && is_midway) {

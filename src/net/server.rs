@@ -19,7 +19,7 @@ use super::certificates::Certificates;
 use super::client::Closing;
 use super::clients::Clients;
 use super::clock::{Clock, MAX_SLEEP};
-use super::guard::Guard;
+use super::guard::{Guard, client_budget};
 use super::http::Mailbox;
 use super::lateness::Lateness;
 use super::listener::Listener;
@@ -31,9 +31,9 @@ use super::spill::Spill;
 use super::tls::Acceptor;
 use super::tokens::{self, Source};
 use crate::acl::{Right, Users};
-use crate::command::CommandTable;
+use crate::command::internal::CommandTable;
 use crate::config::Configuration;
-use crate::engine::{Control, Effects, Engine, Input};
+use crate::engine::internal::{Control, Effects, Engine, Input};
 use crate::types::{Millis, UnixMillis};
 
 /// Everything that runs on the loop's thread.
@@ -76,6 +76,8 @@ pub(crate) struct Server {
     pub(super) scratch: Box<[u8]>,
     /// Requests about jobs and queues are held back until then (CLIENT PAUSE).
     pub(super) paused_until: Option<UnixMillis>,
+    /// The start barrier was closed when it was last looked at.
+    pub(super) holds_clients: bool,
     next_housekeeping: UnixMillis,
     next_memory_report: UnixMillis,
     pub(super) slack: Slack,
@@ -143,7 +145,7 @@ impl Server {
         let now = parts.clock.tick();
         let mut bus = Bus::new(now);
         bus.note_restore(&parts.config);
-        bus.members.update(&crate::engine::stored::node_table(&parts.engine));
+        bus.members.update(&parts.engine.stored().node_table());
         Ok(Server {
             poll: parts.poll,
             listeners: parts.listeners,
@@ -153,7 +155,7 @@ impl Server {
             clock: parts.clock,
             now,
             engine: parts.engine,
-            effects: Effects::appending_policies(),
+            effects: Effects::new().with_reply_limit(client_budget(&parts.config)),
             clients: Clients::default(),
             bus,
             commands: parts.commands,
@@ -176,6 +178,7 @@ impl Server {
             hears_peers,
             scratch: vec![0; READ_BUFFER].into_boxed_slice(),
             paused_until: None,
+            holds_clients: false,
             next_housekeeping: now,
             next_memory_report: now,
             slack: Slack::default(),
@@ -209,9 +212,7 @@ impl Server {
 
     fn prepare_to_stop(&mut self) {
         if self.aof.load.is_none() {
-            self.effects.clear();
-            crate::engine::prepare_to_stop(&mut self.engine, self.now, &mut self.effects);
-            self.perform(u32::MAX);
+            self.step(Input::Control(Control::Shutdown), u32::MAX);
             self.flush_dirty();
         }
     }
@@ -237,6 +238,7 @@ impl Server {
             self.nodes_file.go_on(&self.engine, self.now);
         }
         self.end_pause();
+        self.follow_barrier();
         self.answer_guessers();
         self.housekeeping();
         self.walk_on();

@@ -171,6 +171,8 @@ pub const ROWS: &[ExtraRow] = &[
 
 /// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
 pub const PRIORITY: Tag = Tag(23);
+/// For how long the job's ID must be remembered after its end, since the THEN that added it may be repeated.
+pub(crate) const REPEATABLE: Tag = Tag(40);
 /// The name of the job's group.
 pub const GROUP: Tag = Tag(24);
 /// Most bytes of that name.
@@ -238,7 +240,7 @@ pub const MAX_ENDED_IN: usize = 4096;
 /// In an outcome: the time of a purge that does not remove it, eight bytes. No field of SHOW.
 #[cfg(feature = "server")]
 pub(crate) const SURVIVES_PURGE: Tag = Tag(65);
-/// In a record or an outcome: segment, offset and length of its body, four bytes each. It never leaves the node.
+/// In a record or an outcome: segment, offset and length of its body, four bytes each, and the segment's key. It never leaves the node.
 pub(crate) const SPILLED: Tag = Tag(70);
 /// Most bytes of a key.
 pub const MAX_KEY: usize = 1024;
@@ -382,6 +384,7 @@ impl<'a> Extras<'a> {
             STAYS,
             COMMITTED,
             REPLACES,
+            REPEATABLE,
             PROGRESS,
         ] {
             if list.get(tag).is_some() {

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
-use disque::bus::{Message, NodeFlags, NodesConf};
-use disque::engine::{ClusterRequest, Control, EngineSettings, Refusal, Reply};
+use disque::bus::{NodeFlags, NodesConf};
+use disque::engine::{ClusterRequest, EngineSettings};
+use disque::internals::{Control, Message, Refusal, Reply};
 use disque::types::Millis;
 
 use crate::net::{Net, Place, id, ip};
@@ -258,6 +259,8 @@ fn a_node_that_is_no_member_for_the_others_knows_it_and_takes_no_jobs() {
     let late = full.add_node(2, settings);
     let control = seeds(&full, &[crowded]);
     full.control(late, control);
+    // Its seed does not answer its probes.
+    full.run(Millis(1500));
     assert!(takes_jobs(&mut full, late), "nobody has refused it yet");
     full.run(Millis(7000));
     assert!(full.info(late).refused && !full.info(crowded).refused);

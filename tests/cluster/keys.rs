@@ -92,16 +92,34 @@ fn the_end_of_a_job_sets_its_key_free_at_every_node_but_not_within_its_window() 
 }
 
 #[test]
-fn two_sides_of_a_cut_make_the_same_job_within_a_minute() {
+fn each_side_of_a_partition_runs_its_own_job() {
     let mut net = Net::cluster(2);
     net.cut(0, 1);
     net.cut(1, 0);
     net.wear_out();
     net.run(Millis(40_000));
-    let add = "ADDJOB q body 2000 REPLICATE 1 RETRY 60 DEDUP k";
-    let (one, other) = (net.tell(0, add), net.tell(1, add));
-    let answer = net.await_answer(0, one, Millis(2000)).expect("an answer");
-    assert_eq!(Some(answer), net.await_answer(1, other, Millis(2000)));
+    let jobs = [0, 1].map(|place| net.add_job(place, "ADDJOB q body 2000 REPLICATE 1 RETRY 60 DEDUP k"));
+    assert_eq!(net.take(0, "q").as_ref(), Some(&jobs[0]));
+    net.say(0, &format!("ACKJOB {}", jobs[0]));
+    net.heal();
+    net.run(Millis(10_000));
+    assert_eq!(net.take(1, "q").as_ref(), Some(&jobs[1]));
+    assert_ne!(jobs[0], jobs[1]);
+}
+
+#[test]
+fn a_job_does_not_get_the_id_of_one_that_ended_at_a_stalled_node() {
+    let mut net = Net::cluster(3);
+    let first = net.add_job(0, "ADDJOB q 1 2000 DEDUP k REPLICATE 1");
+    net.take(0, "q");
+    net.say(0, &format!("ACKJOB {first}"));
+    net.freeze(0);
+    let client = net.tell(2, "ADDJOB q 2 2000 DEDUP k REPLICATE 2");
+    let reply = net.await_answer(2, client, Millis(1500)).expect("a reply");
+    net.thaw(0);
+    net.run(Millis(5000));
+    assert_ne!(reply[1..], first);
+    assert_eq!(net.take(2, "q").as_deref(), Some(&reply[1..]));
 }
 
 #[test]
@@ -173,4 +191,54 @@ fn a_key_gets_any_number_of_jobs_in_one_millisecond() {
     let mut net = Net::cluster(1);
     let jobs: BTreeSet<String> = (0..10).map(|_| net.add_job(0, "ADDJOB q x 0 DEDUP k REPLACE")).collect();
     assert_eq!((jobs.len(), net.jobs()), (10, 1));
+}
+
+#[test]
+fn cancelling_by_key_says_that_the_job_may_be_on_a_node_that_is_down() {
+    let mut net = Net::cluster(3);
+    net.add_job(0, "ADDJOB q x 0 DEDUP lone REPLICATE 1");
+    net.add_job(0, "ADDJOB q x 0 DEDUP replicated");
+    assert_eq!(net.say(1, "CANCEL KEY q none"), ":0");
+    net.kill(0);
+    assert_eq!(
+        net.say(1, "CANCEL KEY q lone"),
+        "-PARTIAL 0 jobs handled, but 1 node did not answer; repeat the command later"
+    );
+    assert_eq!(net.say(1, "CANCEL KEY q replicated"), ":1");
+}
+
+#[test]
+fn a_repeated_chain_with_a_key_neither_adds_nor_replaces_a_job() {
+    for replicas in [1, 3] {
+        let mut net = Net::cluster(3);
+        let first = net.add_job(0, "ADDJOB q one 1000");
+        let add = format!("ADDJOB next x 1000 REPLICATE {replicas} DEDUP k REPLACE");
+        let chain = format!("ACKJOB {first} THEN {add}");
+        let second = net.add_job(0, &chain);
+        assert_eq!(net.add_job(1, &chain), second);
+        net.say(0, &format!("ACKJOB {second}"));
+        net.run(Millis::from_secs(300));
+        assert_eq!(net.add_job(1, &chain), second);
+        let newer = net.add_job(0, &add);
+        assert_eq!(net.add_job(2, &chain), second);
+        net.run(Millis(100));
+        assert_eq!([net.take(0, "next"), net.take(0, "next")], [Some(newer), None]);
+    }
+}
+
+#[test]
+fn a_chain_that_found_its_key_taken_adds_nothing_when_it_is_repeated() {
+    let mut net = Net::cluster(3);
+    let other = net.add_job(0, "ADDJOB next other 0 DEDUP k");
+    net.take(0, "next");
+    let first = net.add_job(0, "ADDJOB q one 0");
+    let chain = format!("ACKJOB {first} THEN ADDJOB next stale 0 DEDUP k REPLACE");
+    for place in 0..3 {
+        assert_eq!(net.add_job(place, &chain), other);
+    }
+    net.say(0, &format!("ACKJOB {other}"));
+    net.run(Millis(100));
+    let newer = net.add_job(0, "ADDJOB next newer 0 DEDUP k");
+    assert_eq!(net.add_job(1, &chain), other);
+    assert_eq!([net.take(0, "next"), net.take(0, "next")], [Some(newer), None]);
 }

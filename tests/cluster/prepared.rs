@@ -38,3 +38,84 @@ fn after_the_commit_the_other_holders_wait_for_the_retry_time_and_not_for_the_ne
     net.run(Millis(7000));
     assert_eq!(net.take(0, "q"), Some(job));
 }
+
+#[test]
+fn a_rollback_leaves_the_job_of_another_transaction_with_the_same_key() {
+    for (nodes, rolled_back) in [(1, 0), (1, 1), (3, 0), (3, 1)] {
+        let mut net = Net::cluster(nodes);
+        let places = [0, nodes - 1];
+        let jobs = places.map(|place| net.add_job(place, "ADDJOB q x 0 PREPARED 1m DEDUP k"));
+        let committed = 1 - rolled_back;
+        assert_eq!(net.say(places[rolled_back], &format!("CANCEL {}", jobs[rolled_back])), ":1");
+        net.run(Millis(10));
+        assert_eq!(net.say(places[committed], &format!("ENQUEUE {}", jobs[committed])), ":1");
+        assert_eq!(net.take(places[committed], "q").as_ref(), Some(&jobs[committed]));
+    }
+}
+
+#[test]
+fn of_two_committed_transactions_with_the_same_key_the_first_runs() {
+    let mut net = Net::cluster(3);
+    let jobs = [0, 2].map(|place| net.add_job(place, "ADDJOB q x 0 PREPARED 1m DEDUP k"));
+    for job in jobs.iter().rev() {
+        assert_eq!(net.say(1, &format!("ENQUEUE {job}")), ":1");
+    }
+    net.run(Millis(100));
+    assert_eq!([net.take(1, "q"), net.take(1, "q")], [Some(jobs[1].clone()), None]);
+    assert_eq!(net.holders(&jobs[0]), 0);
+}
+
+/// The commits, or a commit and a plain add, come at once or a second apart, at nodes that hold only their own job.
+#[test]
+fn a_commit_takes_its_key_in_the_whole_cluster() {
+    let cases = [1, 2, 3].into_iter().flat_map(|replicas| [(replicas, 0), (replicas, 1000)]);
+    for (replicas, pause) in cases {
+        let mut net = Net::cluster(5);
+        for key in 0..10 {
+            let add = format!("ADDJOB q x 0 REPLICATE {replicas} DEDUP {key}");
+            let [first, second] = [0, 1].map(|place| net.add_job(place, &format!("{add} PREPARED 1m")));
+            let rival = if key % 2 == 0 { format!("ENQUEUE {second}") } else { add };
+            net.tell(1, &rival);
+            net.run(Millis(pause));
+            assert_eq!(net.say(0, &format!("ENQUEUE {first} {first}")), ":1");
+            net.run(Millis(200));
+        }
+        let queued: u64 =
+            (0..5).map(|place| net.say(place, "QLEN q")[1..].parse::<u64>().expect("a number")).sum();
+        assert_eq!(queued, 10, "{replicas} replicas, {pause} ms apart");
+    }
+}
+
+#[test]
+fn the_commit_of_a_replacement_spares_a_job_that_runs_at_another_node() {
+    let mut net = Net::cluster(3);
+    let old = net.add_job(0, "ADDJOB q old 1000 DEDUP k");
+    let new = net.add_job(1, "ADDJOB q new 1000 DEDUP k REPLACE PREPARED 60");
+    assert_eq!(net.take(0, "q").as_ref(), Some(&old));
+    assert_eq!(net.say(2, &format!("ENQUEUE {new}")), ":1");
+    net.run(Millis(100));
+    assert_eq!(net.say(0, &format!("WORKING {old}")), ":300");
+    assert_eq!(net.holders(&new), 0);
+}
+
+#[test]
+fn a_repeated_chain_prepares_one_job() {
+    for key in ["", " DEDUP k", " DEDUP k REPLACE"] {
+        let mut net = Net::cluster(3);
+        let first = net.add_job(0, "ADDJOB q one 1000");
+        let chain = format!("ACKJOB {first} THEN ADDJOB next two 1000 PREPARED 1m{key}");
+        assert_eq!(net.add_job(0, &chain), net.add_job(1, &chain), "{key}");
+    }
+}
+
+#[test]
+fn a_job_passes_its_key_on_to_a_prepared_successor_whatever_its_window() {
+    for nodes in [1, 3] {
+        let mut net = Net::cluster(nodes);
+        let first = net.add_job(0, "ADDJOB q one 0 DEDUP k WINDOW 1m");
+        let next = net.add_job(0, &format!("ACKJOB {first} THEN ADDJOB q two 0 DEDUP k PREPARED 60"));
+        net.run(Millis(100));
+        assert_eq!(net.say(0, &format!("ENQUEUE {next}")), ":1");
+        assert_eq!(net.take(0, "q"), Some(next));
+    }
+}

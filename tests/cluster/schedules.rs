@@ -22,7 +22,7 @@ fn dates(net: &mut Net, place: Place) -> Vec<String> {
 
 /// The node that adds the jobs: it has the first of them first.
 fn home(net: &mut Net) -> Place {
-    (0..net.nodes.len()).max_by_key(|place| net.nodes[*place].engine.scheduled_jobs()).expect("nodes")
+    (0..net.nodes.len()).max_by_key(|place| net.nodes[*place].engine.schedule_totals().added).expect("nodes")
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn each_time_has_one_job_in_the_cluster() {
     for place in 0..5 {
         assert!(net.say(place, "CRON GET beat").contains("last-run $25 2027-01-15T08:05:00+00:00"));
     }
-    let added: Vec<u64> = net.nodes.iter().map(|node| node.engine.scheduled_jobs()).collect();
+    let added: Vec<u64> = net.nodes.iter().map(|node| node.engine.schedule_totals().added).collect();
     assert_eq!(added.iter().filter(|jobs| **jobs > 0).count(), 1, "one node adds them: {added:?}");
 }
 
@@ -106,7 +106,7 @@ fn after_a_stop_of_all_nodes_missed_times_are_dealt_with_as_the_schedule_says() 
 }
 
 #[test]
-fn two_sides_of_a_cut_add_the_same_job() {
+fn each_side_of_a_partition_adds_a_job_with_its_own_id() {
     let mut net = Net::cluster(2);
     net.say(0, &BEAT.replace("RETRY", "REPLICATE 1 RETRY"));
     net.run(Millis(1000));
@@ -115,8 +115,8 @@ fn two_sides_of_a_cut_add_the_same_job() {
     net.wear_out();
     net.run(Millis(100_000));
     let ids: Vec<String> = (0..2).map(|place| net.say(place, "QPEEK q 1")).collect();
-    assert!(ids[0].contains("D-"), "{ids:?}");
-    assert_eq!(ids[0], ids[1]);
+    assert!(ids.iter().all(|id| id.contains("D-")), "{ids:?}");
+    assert_ne!(ids[0], ids[1]);
 }
 
 #[test]
@@ -124,6 +124,6 @@ fn cron_run_adds_no_job_while_the_memory_is_full() {
     let mut net = Net::cluster(1);
     net.say(0, "CRON SET report EVERY 1h QUEUE q BODY x");
     net.set_short_of_memory(0, true);
-    net.control(0, disque::engine::Control::ShellMemory(net.nodes[0].settings.maxmemory));
+    net.control(0, disque::internals::Control::ShellMemory(net.nodes[0].settings.maxmemory));
     assert!(net.say(0, "CRON RUN report").starts_with("-OOM"));
 }

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Delivery;
-use crate::bus::{Features, Message};
+use crate::bus::Features;
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
@@ -257,7 +258,7 @@ impl Delivery {
             position = Some((age, queue));
             if self.hand_out(store, queue, wanted, wait.lease, out) {
                 served.push(queue);
-                wanted -= 1;
+                wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
             } else {
                 held.push(queue);
             }

@@ -16,6 +16,7 @@ impl FeatureSet {
                 self.questions.forget_node(node, store.rt.now);
                 self.readings.forget_node(node, store.rt.now);
                 self.bulk.forget_node(node, store.rt.now);
+                self.moves.forget_node(node);
                 self.forwards.forget_node(node, store.rt.now);
                 store.rt.work_by(store.rt.now);
             }
@@ -30,18 +31,20 @@ impl FeatureSet {
             }
             Lifecycle::Flushed => {
                 self.moves = Moves::default();
+                self.commits = Default::default();
                 self.replays.clear();
                 self.end_waits.forget_subscriptions(store);
                 self.joining.jobs_were_flushed();
                 self.schedules.load_schedules(store);
             }
+            Lifecycle::Leaving(true) => self.moves.stop_for_drain(),
             Lifecycle::NodeBack(_)
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged
-            | Lifecycle::Leaving(_) => {}
+            | Lifecycle::Leaving(false) => {}
         }
     }
 
@@ -61,6 +64,7 @@ impl FeatureSet {
             self.questions.next_deadline(),
             self.forwards.next_deadline(),
             self.joining.next_deadline(),
+            self.catch_ups.next_deadline(),
             self.bulk.next_deadline(),
             self.subscriptions.next_deadline(),
         ];
@@ -91,6 +95,7 @@ impl FeatureSet {
             request.run(|request| self.add(store, replicator, searches, client, request, out));
         }
         self.transfers.continue_transfers(store, out);
+        self.catch_ups.continue_catch_ups(store, &self.transfers, out);
         self.continue_chains(store, replicator, searches, out);
         self.bulk.continue_bulk(store, replicator, out);
         self.subscriptions.look_at_subscriptions(store, replicator, &mut self.bulk, out);

@@ -1,23 +1,33 @@
-//! A replica whose spilled body is lost is dropped, and the other holders are asked to replace it.
+//! A replica whose spilled body is corrupt is dropped, and the other holders are asked to replace it.
 
 use super::pending::Then;
 use super::{Replicator, ack};
-use crate::engine::api::effect::Effects;
+use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::reply::Refusal;
 use crate::engine::store::Store;
-use crate::engine::store::job::Job;
 use crate::engine::store::phase::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet, SpilledBody};
 
 impl Replicator {
-    /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
-    pub(crate) fn drop_corrupt(
+    /// A spilled body is corrupt: drops the job or the retained job that it belongs to.
+    pub(crate) fn drop_corrupt_body(
         &mut self,
         store: &mut Store,
         id: JobId,
         at: SpilledBody,
         out: &mut Effects,
-    ) -> bool {
+    ) {
+        let was_retained = store.drop_retained_body(id, at);
+        if was_retained {
+            tracing::error!(job = %id, segment = at.segment, "a spilled body is corrupt; this node retains the job no more");
+        }
+        if self.drop_corrupt(store, id, at, out) || was_retained {
+            out.push(Effect::CorruptBodyDropped);
+        }
+    }
+
+    /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
+    fn drop_corrupt(&mut self, store: &mut Store, id: JobId, at: SpilledBody, out: &mut Effects) -> bool {
         let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body.spilled() == Some(at));
         let Some(index) = index.filter(|index| store.jobs[*index].phase != Phase::Ended) else {
             return false;
@@ -27,7 +37,7 @@ impl Replicator {
             job = %id,
             segment = at.segment,
             other_holders = others.len(),
-            "a spilled body is corrupt or unreadable; this node drops its copy of the job"
+            "a spilled body is corrupt; this node drops its copy of the job"
         );
         let then = match store.jobs[index].phase {
             Phase::Replicating => self.end_waiting(store, index),
@@ -42,12 +52,4 @@ impl Replicator {
         }
         true
     }
-}
-
-/// Whether a node that is in reach has confirmed a replica of the job.
-pub(crate) fn has_other_replica(store: &Store, id: &JobId) -> bool {
-    let others = store.nodes.without_leaving(store.nodes.responsive());
-    let is_held =
-        |job: &Job| !job.is_at_most_once() && !job.replicas.confirmed().intersection(others).is_empty();
-    store.jobs.find(id).is_some_and(|index| is_held(&store.jobs[index]))
 }

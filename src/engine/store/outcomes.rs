@@ -23,8 +23,8 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, RESULT, RESULT_DROPPED,
-    SPILLED, TOKEN, WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PLACE, PREPARED, REPEATABLE, RESULT,
+    RESULT_DROPPED, SPILLED, TOKEN, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 use rows::Rows;
@@ -330,13 +330,14 @@ impl Store {
         let (id, extras) = (job.id, self.jobs.extras_at(index));
         let is_waited_for = self.outcomes.is_watched(id);
         let tags = TagSet::of(extras);
-        // The next job with this key must not get the same ID. A tombstone would also end the replicas that DELJOB leaves.
-        if tags.has(KEY) && why == EndReason::Deleted {
+        // An ID that derives from a key must not be used again. A tombstone would also end the replicas that DELJOB leaves.
+        let is_from_key = tags.has(KEY) && id.may_be_derived();
+        if is_from_key && why == EndReason::Deleted {
             self.end_reasons.insert(with_reason(&id, why), self.rt.now);
-        } else if tags.has(KEY) {
+        } else if is_from_key {
             self.recently_removed.insert(id, self.rt.now);
         }
-        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, RESULT]) {
+        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT]) {
             return;
         }
         let (keep, result) = (self.keep_of(index), extras.get(RESULT));
@@ -362,7 +363,8 @@ impl Store {
 
     /// How long the job's outcome is to stay, if its producer said so.
     pub(crate) fn keep_of(&self, index: JobIndex) -> Option<Millis> {
-        let keep = self.jobs.extras_at(index).number(KEEP).map(Millis);
+        let extras = self.jobs.extras_at(index);
+        let keep = extras.number(KEEP).max(extras.number(REPEATABLE)).map(Millis);
         keep.max(self.window_left(index))
     }
 
@@ -372,7 +374,7 @@ impl Store {
         // A job that ends before its commit leaves its key free.
         let extras = self.jobs.extras_at(index);
         let window = Millis(extras.number(WINDOW).filter(|_| extras.get(PREPARED).is_none())?);
-        Some((job.ctime.millis() + window).since(self.rt.now)).filter(|left| *left > Millis(0))
+        Some((job.ctime.millis() + window).since(self.rt.now).min(window)).filter(|left| *left > Millis(0))
     }
 
     /// Notes in the job's outcome which key it has, if that stays taken.

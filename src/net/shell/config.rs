@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use crate::config::{Configuration, SetError, Setting, SettingSet};
-use crate::engine::{Control, Input};
+use crate::engine::internal::{Control, Input};
 use crate::net::aof::Purpose;
 use crate::net::durable;
 use crate::net::guard::client_budget;
@@ -88,6 +88,7 @@ impl Server {
         self.operator.changed.insert(parameter);
         self.operator.configure(&self.config);
         self.guard.budget = client_budget(&self.config);
+        self.effects.set_reply_limit(self.guard.budget);
         if parameter == Setting::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }

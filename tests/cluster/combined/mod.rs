@@ -3,6 +3,7 @@
 mod admission;
 mod at_most_once;
 mod batches;
+mod bulk;
 mod chains;
 mod final_ends;
 mod handoff;
@@ -11,6 +12,8 @@ mod limits;
 mod origin_policies;
 mod origins;
 mod phases;
+mod purge_times;
 mod replay;
 mod retries;
 mod support;
+mod uncommitted;

@@ -6,11 +6,11 @@
 //! the same time, the one that is nearer to the key goes on, and the other one asks again a moment later; but whoever was told
 //! already that the key is free goes first.
 //!
-//! The job's ID follows from its key, and from the minute. So two nodes that cannot talk to each other make the same job if they
-//! do so at about the same time, and when they meet there is one job with several holders. An ID that any of the nodes
-//! remembers is not used again.
+//! The job gets a random ID like any other, so the end of an earlier job with the key cannot be taken for its end. Only a job
+//! that follows from another one, by THEN or REPLAY, has an ID that derives from that job's: it is added once.
 
 pub(crate) mod asking;
+mod repeats;
 pub(crate) mod resolve;
 pub(crate) mod show;
 
@@ -25,24 +25,31 @@ use crate::engine::api::request::{AddJob, AddUnique, KeyRequest, OnceAdded, Uniq
 use crate::engine::replication::{Replicator, copy};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::Lifecycle;
+use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{KEY, PREPARED, TOKEN, WINDOW};
-use crate::types::{JobId, KeyMark, NodeSet, UnixMillis};
+use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
+use crate::types::{JobId, KeyMark, NodeSet, UnixMillis, limits};
 use resolve::{answer_key, check_predecessor};
-
-/// Nodes that cannot talk to each other make the same job of a key within so long.
-const SAME_ID: u64 = 60_000;
 
 /// What a client wants of a key.
 #[derive(Debug)]
 pub(super) enum Wish {
     /// That a job has it.
     Add(Box<Addition>),
+    /// That this prepared job takes it. A successor has been passed the key, whatever windows cover it.
+    Commit { job: JobId, replace: bool, is_successor: bool, client: Option<ClientId> },
     /// To see the job that has it.
     Show,
     /// That the job that has it ends.
     Cancel,
+}
+
+impl Wish {
+    /// Whether the key will have a job afterwards, so that other nodes with such a wish must take turns.
+    fn takes_key(&self) -> bool {
+        matches!(self, Wish::Add(_) | Wish::Commit { .. })
+    }
 }
 
 /// A job that is to be added, as its request says.
@@ -65,14 +72,14 @@ impl Addition {
         }
     }
 
-    /// For a job that is added once, however often it is asked for: the number from which its ID derives.
-    fn fixed_number(&self) -> Option<u64> {
-        match self.unique.once_added {
-            _ if self.unique.is_cause => Some(0),
-            // A schedule with a key of its own. No minute begins with an odd number.
-            Some(OnceAdded::ScheduleRan { time, .. }) => Some(time.0 | 1),
-            _ => None,
-        }
+    /// The ID of a job that follows from another one. Unless the client chose the key, that job's ID is a part of it.
+    fn derived_id(&self, store: &Store, queue: &[u8]) -> Option<JobId> {
+        let cause = match self.unique.once_added {
+            Some(OnceAdded::ScheduleRan { .. }) => return None,
+            _ if self.unique.is_cause => self.unique.key.to_vec(),
+            _ => [&self.unique.key, &self.predecessor()?.text()[..]].concat(),
+        };
+        Some(JobId::with_key(queue, &cause, 0, !admit::may_come_once(store, queue, &self.job)))
     }
 
     fn is_prepared(&self) -> bool {
@@ -80,10 +87,10 @@ impl Addition {
     }
 
     /// Whether a job with the key makes this one needless. A prepared job may be rolled back, so it stands only for a repetition
-    /// of itself.
+    /// of the same cause, and not for another producer's transaction.
     fn is_met_by(&self, known: Known) -> bool {
         Some(known.id) != self.predecessor()
-            && (!known.is_prepared || (self.is_prepared() && !self.unique.replace))
+            && (!known.is_prepared || (self.is_prepared() && self.unique.is_cause))
     }
 }
 
@@ -119,8 +126,8 @@ pub(super) struct Search {
     asked: NodeSet,
     /// Those of them that have not answered.
     silent: NodeSet,
-    /// The ID of the job if it is a new one.
-    id: JobId,
+    /// The ID that the job must have, if it follows from another one.
+    derived_id: Option<JobId>,
     /// Whether somebody remembers a job with this ID.
     is_used: bool,
     /// The job that is to go when the new one is there.
@@ -133,10 +140,9 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// A node names a job that does not settle the search, and so has not said whether it remembers the new job's ID.
+    /// A node names a job that does not settle the search.
     fn note_other_job(&mut self, id: JobId) {
-        let Some(Asker { wish: Wish::Add(addition), .. }) = self.askers.front() else { return };
-        self.is_used |= id == self.id || addition.fixed_number().is_none();
+        self.is_used |= self.derived_id == Some(id);
     }
 }
 
@@ -149,10 +155,6 @@ pub(crate) struct Searches {
     last_question: u64,
     /// Nodes that were waited for in vain. They are asked, but nobody waits for them.
     unheard: NodeSet,
-    /// The nodes that have answered on some link.
-    met: NodeSet,
-    /// When a node may have restarted, or was removed. The IDs in use went with it, and those of live jobs may derive from them.
-    last_restart: Option<UnixMillis>,
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
 }
@@ -197,7 +199,7 @@ impl Asker {
     fn new(client: Option<ClientId>, wish: Wish) -> Asker {
         let job = match &wish {
             Wish::Add(addition) => size_of::<Addition>() + addition.job.body.len(),
-            Wish::Show | Wish::Cancel => 0,
+            Wish::Commit { .. } | Wish::Show | Wish::Cancel => 0,
         };
         Asker { client, wish, bytes: size_of::<Asker>() + job }
     }
@@ -228,6 +230,9 @@ impl Searches {
     ) {
         let AddUnique { mut job, unique } = request;
         let key = KeyMark::new(job.queue, &unique.key);
+        if let Some(id) = repeats::earlier_reply(store, key, &unique) {
+            return self.answer_known(store, replicator, client, id, &unique, out);
+        }
         let is_plain = !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none();
         let mut is_free = false;
         if is_plain && !self.by_key.contains_key(&key) {
@@ -246,6 +251,9 @@ impl Searches {
         job.extras.append(KEY, &[&key.0, &unique.key]);
         if let Some(window) = unique.window {
             job.extras.set(WINDOW, &window.0.to_le_bytes());
+        }
+        if !unique.is_cause && matches!(unique.once_added, Some(OnceAdded::EndJob { .. })) {
+            job.extras.set(REPEATABLE, &limits::THEN_REPEATABLE.0.to_le_bytes());
         }
         if is_free {
             let reply = self.add_alone(store, replicator, job, &unique, out);
@@ -271,6 +279,23 @@ impl Searches {
         self.search(store, KeyMark::new(queue, name), queue, name, Asker::new(Some(client), wish));
     }
 
+    /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyClaimed`] tells the result.
+    ///
+    /// False if there is no key, or nobody to ask.
+    ///
+    /// [`Event::KeyClaimed`]: crate::engine::runtime::event::Event::KeyClaimed
+    pub(crate) fn claim_key(&mut self, store: &mut Store, index: JobIndex, client: Option<ClientId>) -> bool {
+        let job = &store.jobs[index];
+        let extras = store.jobs.extras(job);
+        let marked = extras.get(KEY).and_then(<[u8]>::split_first_chunk).filter(|_| !store.nodes.is_alone());
+        let Some((mark, name)) = marked else { return false };
+        let (key, name, queue) = (KeyMark(*mark), name.to_vec(), store.queues.name(job.queue).to_vec());
+        let (replace, is_successor) = (extras.get(REPLACES).is_some(), extras.get(REPEATABLE).is_some());
+        let wish = Wish::Commit { job: job.id, replace, is_successor, client };
+        self.search(store, key, &queue, &name, Asker::new(None, wish));
+        true
+    }
+
     /// Looks at a search again at this time; never, if somebody else brings it on.
     fn plan_search(&mut self, store: &mut Store, key: KeyMark, at: UnixMillis) {
         self.plan(key, at);
@@ -290,7 +315,7 @@ impl Searches {
             question: 0,
             asked: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
-            id: JobId::from_bytes([0; 24]),
+            derived_id: None,
             is_used: false,
             replaced: None,
             ended: None,
@@ -352,66 +377,37 @@ impl Searches {
         if let SearchStage::Asking | SearchStage::Creating = search.stage {
             return;
         }
-        let (first_id, is_used) = match &asker.wish {
+        let derived_id = match &asker.wish {
             Wish::Add(addition)
                 if addition.deadline <= store.rt.now && search.stage == SearchStage::GivingWay =>
             {
                 return self.refuse_front(store, key, Refusal::NotReplicated, out);
             }
-            Wish::Add(addition) => {
-                self.first_id(store, &search.queue, &search.key, &addition.job, addition.fixed_number())
-            }
-            Wish::Show | Wish::Cancel => (search.id, store.is_id_used(&search.id)),
+            Wish::Add(addition) => addition.derived_id(store, &search.queue),
+            Wish::Commit { .. } | Wish::Show | Wish::Cancel => None,
         };
+        let is_used = derived_id.is_some_and(|id| store.is_id_used(&id));
         self.last_question += 1;
         let question = self.last_question;
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         (search.asked, search.silent) = (NodeSet::EMPTY, NodeSet::EMPTY);
-        (search.id, search.is_used, search.replaced) = (first_id, is_used, None);
+        (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
         (search.question, search.stage, search.began) = (question, SearchStage::Asking, store.rt.now);
         (search.ended, search.is_inherited) = (None, false);
         match known.filter(|known| self.settles(key, *known)) {
+            _ if is_used => self.key_is_free(store, replicator, key, out),
             Some(known) => self.key_is_known(store, replicator, key, known, None, out),
             None => self.ask_on(store, replicator, key, out),
         }
     }
 
-    /// The ID that every node would give a job with this key now, and whether this node must take it as used.
-    fn first_id(
-        &self,
-        store: &Store,
-        queue: &[u8],
-        key: &[u8],
-        job: &AddJob<'_>,
-        fixed_number: Option<u64>,
-    ) -> (JobId, bool) {
-        let minute = store.rt.now.0 - store.rt.now.0 % SAME_ID;
-        let may_be_used = fixed_number.is_none() && self.last_restart.is_some_and(|at| at.0 >= minute);
-        let id = JobId::with_key(
-            queue,
-            key,
-            fixed_number.unwrap_or(minute),
-            !admit::may_come_once(store, queue, job),
-        );
-        (id, may_be_used || store.is_id_used(&id))
-    }
-
-    pub(crate) fn admission_hears(&mut self, store: &Store, event: &Lifecycle) {
+    pub(crate) fn admission_hears(&mut self, event: &Lifecycle) {
         match *event {
-            Lifecycle::NodeForgotten(node) => {
-                self.last_restart = Some(store.rt.now);
-                self.unheard.remove(node);
-                self.met.remove(node);
-            }
-            Lifecycle::NodeBack(node) => self.unheard.remove(node),
-            Lifecycle::NodeAnswers(node) if self.met.contains(node) => self.last_restart = Some(store.rt.now),
-            Lifecycle::NodeAnswers(node) => self.met.insert(node),
+            Lifecycle::NodeForgotten(node) | Lifecycle::NodeBack(node) => self.unheard.remove(node),
             Lifecycle::Flushed => self.clear(),
-            Lifecycle::Restored => {
-                let has_run_before = store.jobs.len() > 0 || !store.nodes.is_alone();
-                self.last_restart = has_run_before.then_some(store.rt.now);
-            }
-            Lifecycle::NodeMeetsAgain(_)
+            Lifecycle::Restored
+            | Lifecycle::NodeAnswers(_)
+            | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged

@@ -193,7 +193,7 @@ fields! {
     /// A tenant's limit on connections per node; 0 is unlimited.
     TenantMaxConnections = "tenant-max-connections", tenant_max_connections: u32 = 0;
 
-    /// Jobs created up to this Unix millisecond are deleted. `QPURGE` sets it.
+    /// Jobs created up to this Unix millisecond are deleted. A time in the future counts as now, and one from 10^13 on is refused. `QPURGE` sets it.
     PurgedUntil = "purged-until", purged_until: UnixMillis = UnixMillis(0);
 }
 
@@ -227,16 +227,19 @@ fn at_least_one_copy(copies: &Option<u16>) -> Result<(), ValueError> {
 
 impl Value for UnixMillis {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        Millis::parse(words).map(|Millis(since)| UnixMillis(since.min(LATEST)))
+        let time = Millis::parse(words).map(|Millis(since)| UnixMillis(since))?;
+        // Such a number is a time in microseconds or nanoseconds.
+        if time < UnixMillis::LIMIT {
+            Ok(time)
+        } else {
+            Err(ValueError::Expected("a Unix time in milliseconds"))
+        }
     }
 
     fn show(&self) -> Vec<u8> {
         self.0.to_string().into_bytes()
     }
 }
-
-/// The last time that a job can be created at: in the year 2554.
-const LATEST: u64 = u64::MAX / 1_000_000 - 1;
 
 impl Value for PauseState {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
@@ -272,10 +275,10 @@ impl Policy {
         }
     }
 
-    /// Whether the queue has a length limit at which it refuses new jobs.
+    /// Whether the queue has `max-length` or `max-bytes`.
     #[inline]
-    pub(crate) fn rejects_when_full(&self) -> bool {
-        (self.max_length > 0 || self.max_bytes.0 > 0) && self.overflow == Overflow::Reject
+    pub(crate) fn has_length_limit(&self) -> bool {
+        self.max_length > 0 || self.max_bytes.0 > 0
     }
 
     /// Whether a job with these extras may get a dead letter when it expires. Then a start must not drop it unseen.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::moving::{MOST_TASKS, TICK};
-use crate::bus::{Extension, Message};
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -128,7 +128,8 @@ impl Shipments {
 
 /// False when the shipment is over.
 fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> bool {
-    let to = store.nodes.find_member(&shipment.to).filter(|node| store.nodes.responsive().contains(*node));
+    let takers = store.nodes.without_leaving(store.nodes.responsive());
+    let to = store.nodes.find_member(&shipment.to).filter(|node| takers.contains(*node));
     let Some(to) = to else { return false };
     if shipment.matches.is_searching() {
         let slots = store.scan_slots.take();
@@ -139,8 +140,8 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
     if jobs.is_empty() {
         shipment.next_at = store.rt.now + SEARCH_PAUSE;
         if !shipment.matches.is_searching() {
-            let end = Extension::Shipped(shipment.queue.to_vec().into());
-            store.send_extension(NodeSet::only(to), JobId::from_bytes([0; 24]), &end, out);
+            let end = Message::Shipped { queue: shipment.queue.to_vec().into() };
+            store.send_if_supported(NodeSet::only(to), &end, out);
         }
         return shipment.matches.is_searching();
     }

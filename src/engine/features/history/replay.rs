@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::read::{KeptRows, Page, Reader, Readings};
+use crate::engine::admission::room;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
@@ -31,6 +32,8 @@ const REPEATABLE: Millis = Millis(86_400_000);
 const MOST_TASKS: usize = 100;
 /// The request for a job names its task, and in so many low bits its lane.
 const LANE_BITS: u32 = 24;
+/// How long a drain waits for a replay that makes no progress.
+const DRAIN_TIMEOUT: Millis = Millis(10_000);
 
 /// All REPLAYs of this node, running or ended.
 #[derive(Debug, Default)]
@@ -45,6 +48,11 @@ impl Replays {
             .iter()
             .filter_map(|task| if let Stage::ReadAt(at) = task.stage { Some(at) } else { None })
             .min()
+    }
+
+    /// How many replays keep a leaving node from being stopped. Each adds jobs, and would end with the node.
+    pub(crate) fn holding_up_drain(&self, store: &Store) -> usize {
+        if store.nodes.is_leaving() { self.tasks.iter().filter(|task| task.is_running()).count() } else { 0 }
     }
 
     /// Forgets all replays. Numbers are not used again, since reads may still be under way.
@@ -64,10 +72,13 @@ struct Task {
     from: Ctime,
     to: Ctime,
     stage: Stage,
+    /// The jobs of the finished pages, and the most that any attempt at the present one has added.
     replayed: u64,
+    replayed_of_page: u64,
+    progress_at: UnixMillis,
     /// Why the page at hand has to be repeated.
     waiting: Option<&'static str>,
-    /// Whether some page lacked the jobs of a failed node.
+    /// Whether some page lacked the jobs of a failed node, or jobs were left out.
     is_partial: bool,
 }
 
@@ -86,7 +97,7 @@ struct Adding {
     lanes: Vec<Vec<(JobId, Vec<u8>)>>,
     /// How many lanes have a job under way.
     busy: usize,
-    jobs: u64,
+    added: u64,
     next: Option<Ctime>,
 }
 
@@ -104,7 +115,7 @@ impl Task {
         let rows = [
             ("state", state.into()),
             ("name", self.name.to_vec()),
-            ("replayed", self.replayed.to_string().into_bytes()),
+            ("replayed", (self.replayed + self.replayed_of_page).to_string().into_bytes()),
         ];
         let waiting = self.waiting.filter(|_| self.is_running()).map(|why| ("waiting", why.into()));
         Reply::Words(rows.into_iter().chain(waiting).map(|(name, value)| vec![name.into(), value]).collect())
@@ -133,12 +144,12 @@ impl Task {
 
     /// Goes on to the next page, or repeats this one, if no job of it is under way any more.
     fn finish_page(&mut self, now: UnixMillis) {
-        let Stage::Adding(Adding { busy: 0, jobs, next, .. }) = self.stage else { return };
+        let Stage::Adding(Adding { busy: 0, next, .. }) = self.stage else { return };
         if self.waiting.is_some() {
             self.stage = Stage::ReadAt(now + PAUSE);
             return;
         }
-        self.replayed += jobs;
+        self.replayed += std::mem::take(&mut self.replayed_of_page);
         self.stage = match next.filter(|next| *next <= self.to) {
             Some(next) => {
                 self.from = next;
@@ -174,9 +185,7 @@ impl Replays {
         if known.is_some_and(|at| {
             tasks[at].is_running() && (name != Some(&tasks[at].name) || *into != *tasks[at].into)
         }) {
-            let text =
-                "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
-            return out.refuse(client, Refusal::TooManyReplays, text.into());
+            return out.reply(client, Reply::Refused(Refusal::IsReplaying));
         }
         known.into_iter().for_each(|at| drop(tasks.remove(at)));
         if tasks.len() >= MOST_TASKS {
@@ -188,7 +197,7 @@ impl Replays {
         self.last_number += 1;
         let name = name.map_or_else(|| store.rt.now.0.to_string().into_bytes(), <[u8]>::to_vec);
         // What is done from now on is none of it.
-        let to = to.min(store.close_generation());
+        let to = to.min(store.close_generation(queue));
         self.tasks.push(Task {
             number: self.last_number,
             queue: queue.into(),
@@ -199,6 +208,8 @@ impl Replays {
             to,
             stage: Stage::ReadAt(store.rt.now),
             replayed: 0,
+            replayed_of_page: 0,
+            progress_at: store.rt.now,
             waiting: None,
             is_partial: false,
         });
@@ -219,6 +230,13 @@ impl Replays {
         let due = |task: &Task| if let Stage::ReadAt(at) = task.stage { at } else { UnixMillis::NEVER };
         let next = self.tasks.iter_mut().min_by_key(|task| due(task));
         let Some(task) = next.filter(|task| due(task) <= store.rt.now) else { return };
+        if store.nodes.is_leaving()
+            && task.waiting.is_some()
+            && store.rt.now.since(task.progress_at) > DRAIN_TIMEOUT
+        {
+            (task.stage, task.is_partial) = (Stage::Ended, true);
+            return tracing::warn!(queue = %task.queue.escape_ascii(), "REPLAY stopped: this node is leaving");
+        }
         task.stage = Stage::Reading;
         // Each job for a topic becomes one for each binding.
         let bindings = store.queues.policies.binding_bytes(&task.into) / Binding::bytes_for(b"");
@@ -250,10 +268,9 @@ impl Replays {
         let is_slow = !page.missing.intersection(store.nodes.alive()).is_empty();
         task.waiting = is_slow.then_some("a node does not answer");
         task.is_partial |= !is_slow && !page.missing.is_empty();
-        let jobs = page.rows.len() as u64;
         let lanes = if is_slow { Vec::new() } else { lanes_of(page.rows) };
         let count = lanes.len();
-        task.stage = Stage::Adding(Adding { lanes, busy: 0, jobs, next: page.next });
+        task.stage = Stage::Adding(Adding { lanes, busy: 0, added: 0, next: page.next });
         for lane in 0..count {
             if let Some(job) = task.take_job(lane) {
                 searches.add_unique(store, replicator, None, job, out);
@@ -279,10 +296,16 @@ impl Replays {
         };
         let Stage::Adding(adding) = &mut self.tasks[at].stage else { return };
         adding.busy = adding.busy.saturating_sub(1);
+        adding.added += u64::from(result.is_ok());
+        let added = adding.added;
         let mut task = self.tasks.remove(at);
+        if added > task.replayed_of_page {
+            (task.replayed_of_page, task.progress_at) = (added, store.rt.now);
+        }
+        task.is_partial |= result == Err(room::NEVER_FITS);
         match result {
-            Err(why) => task.waiting = Some(why.reason()),
-            Ok(_) => {
+            Err(why) if why != room::NEVER_FITS => task.waiting = Some(why.reason()),
+            _ => {
                 if let Some(job) = task.take_job((request & ((1 << LANE_BITS) - 1)) as usize) {
                     searches.add_unique(store, replicator, None, job, out);
                 }

@@ -13,7 +13,8 @@ use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::{Source, VALUE_BYTES, is_of_schedule};
-use crate::types::Filter;
+use crate::types::value::Value as _;
+use crate::types::{Filter, UnixMillis};
 
 /// QCONF.
 pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) -> Reply {
@@ -22,21 +23,22 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             if !has_room(store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
-            let values =
-                values.into_iter().map(|(field, value)| (field.name().as_bytes().into(), Some(value)));
-            store.change_policy(queue, values.collect(), out);
+            let values = values.into_iter().map(|(field, value)| {
+                let value = if field == PolicyField::PurgedUntil {
+                    not_after_now(store, queue, value)
+                } else {
+                    value
+                };
+                (field.name().as_bytes().into(), Some(value))
+            });
+            let values = values.collect();
+            store.change_policy(queue, values, out);
             store.store_policies(out);
             Reply::Ok
         }
         QConf::Del { queue, fields } => delete(store, queue, &fields, out),
         QConf::Get { queue, fields } => {
-            let fields = if fields.is_empty() { PolicyField::ALL } else { &fields };
-            let found = store.queues.policies.explain(queue, fields);
-            let rows = fields.iter().zip(found);
-            Reply::Words(
-                rows.map(|(field, (value, source))| vec![field.name().into(), value, source.text()])
-                    .collect(),
-            )
+            get(store, queue, if fields.is_empty() { PolicyField::ALL } else { &fields }, out)
         }
         QConf::List => {
             let rows = store.queues.policies.rows();
@@ -49,6 +51,35 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             Reply::Words(rows.collect())
         }
     }
+}
+
+/// A purge ends only jobs that exist, so a later time means the same as QPURGE.
+fn not_after_now(store: &mut Store, queue: &[u8], time: Box<[u8]>) -> Box<[u8]> {
+    match UnixMillis::parse(&[&time]) {
+        Ok(until) if until > store.rt.now => until.min(store.close_generation(queue).millis()).show().into(),
+        _ => time,
+    }
+}
+
+/// QCONF GET. A field may be named many times, and its source may be a long name.
+fn get(store: &Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
+    /// The vectors of a row.
+    const ROW_BYTES: usize = 4 * size_of::<Vec<u8>>();
+    let mut distinct = Vec::new();
+    let mut place_of = |field: &PolicyField| {
+        distinct.iter().position(|known| known == field).unwrap_or_else(|| {
+            distinct.push(*field);
+            distinct.len() - 1
+        })
+    };
+    let places: Vec<usize> = fields.iter().map(&mut place_of).collect();
+    let found = distinct.iter().zip(store.queues.policies.explain(queue, &distinct));
+    let rows: Vec<Vec<Vec<u8>>> =
+        found.map(|(field, (value, source))| vec![field.name().into(), value, source.text()]).collect();
+    if !out.fits_reply(places.iter().map(|at| ROW_BYTES + rows[*at].iter().map(Vec::len).sum::<usize>())) {
+        return Reply::Refused(Refusal::ReplyTooLarge);
+    }
+    Reply::Words(places.iter().map(|at| rows[*at].clone()).collect())
 }
 
 /// QCONF DEL: how many values this node had.

@@ -1,7 +1,7 @@
 //! Looking without touching: SHOW, QLEN, QPEEK, QSTAT.
 
 use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::{QueueDetails, Reply};
+use crate::engine::api::reply::{QueueDetails, Refusal, Reply};
 use crate::engine::api::request::With;
 use crate::engine::api::request::states::JobState;
 use crate::engine::store::Store;
@@ -24,6 +24,14 @@ pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) ->
     let mark = out.rows_mark();
     if let Some((_, queue)) = store.queues.find_queue(name) {
         let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+        let size = |index| Effects::row_bytes(name, store.jobs[index].body.len());
+        let fits = match count {
+            0.. => out.fits_reply(queue.iter(&store.jobs).take(wanted).map(size)),
+            _ => out.fits_reply(queue.iter_rev(&store.jobs).take(wanted).map(size)),
+        };
+        if !fits {
+            return Reply::Refused(Refusal::ReplyTooLarge);
+        }
         let mut show = |index| {
             let job: &Job = &store.jobs[index];
             debug_assert_eq!(job.state(), JobState::Queued);

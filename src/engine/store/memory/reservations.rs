@@ -28,7 +28,7 @@ impl Store {
         let (job, extras) = (&self.jobs[index], self.jobs.extras_at(index));
         let (mut has_outcome, mut has_targets) = (false, false);
         for (tag, _) in extras.iter() {
-            has_outcome |= tag == KEEP || tag == WINDOW;
+            has_outcome |= tag == KEEP || tag == WINDOW || tag == crate::types::extras::REPEATABLE;
             has_targets |= tag == TARGETS;
         }
         // What follows from a job with a spilled body gets its reference.
@@ -55,6 +55,11 @@ impl Store {
         let (jobs, max) = (added.jobs as usize, self.rt.settings.maxmemory);
         if max == 0 || (jobs <= 1 && extras.get(TARGETS).is_none()) {
             return Ok(());
+        }
+        // Bound jobs share their body, but their records do not.
+        let bound_queues = extras.get(TARGETS).map_or(0, |targets| Pairs::new(targets).count());
+        if self.exceeds_log_limit(bound_queues * added.bytes as usize) {
+            return Err(Refusal::FanOutTooLarge);
         }
         let body = added.bytes as usize / jobs.max(1);
         let fits = |fan_out: usize| {

@@ -7,7 +7,6 @@ mod collect;
 mod owner;
 pub(crate) mod reads;
 pub(crate) mod segments;
-mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::types::{Extras, JobId, Millis, ReadFailure, SpilledBody, UnixMillis};
 use collect::{Arrivals, Collector, Search};
 use owner::Owner;
-use unreadable::Unreadable;
 
 /// How many segments are written at a time.
 const MOST_UNDER_WAY: usize = 2;
@@ -54,7 +52,8 @@ pub(crate) struct Spiller {
     next_compaction: UnixMillis,
     /// The driver has many reads to do, so background work should add none.
     pub(crate) are_reads_behind: bool,
-    pub(crate) unreadable: Unreadable,
+    /// Dead letters and moved jobs that were sent with spilled bodies, and the jobs that they replace.
+    pub(crate) sources: BTreeMap<JobId, JobId>,
 }
 
 /// What a piece of work has led to.
@@ -199,19 +198,19 @@ impl Store {
         self.spiller.under_way.push(UnderWay { segment: Arc::clone(&segment), owners, unmoved: None });
         if !compacts && self.memory.segments.totals().size > limits.max_bytes {
             // Its last body is too long for what is left.
-            self.segment_was_written(segment.number(), None);
+            self.segment_was_written(self.rt.now, segment.number(), None);
             return None;
         }
         Some(segment)
     }
 
     /// The driver has made a segment durable, or has failed to.
-    pub(crate) fn segment_was_written(&mut self, number: u32, result: Option<Unmoved>) {
+    pub(crate) fn segment_was_written(&mut self, now: UnixMillis, number: u32, result: Option<Unmoved>) {
         let under_way = &mut self.spiller.under_way;
         let Some(at) = under_way.iter().position(|new| new.segment.number() == number) else { return };
         let is_compaction = under_way[at].segment.is_compaction();
         if !is_compaction {
-            self.spiller.retry_at = result.is_none().then(|| self.rt.now + RETRY_PAUSE);
+            self.spiller.retry_at = result.is_none().then(|| self.rt.now.max(now) + RETRY_PAUSE);
         }
         if let Some(unmoved) = result {
             under_way[at].unmoved = Some(unmoved.into_iter().collect());

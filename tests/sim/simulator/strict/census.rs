@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use disque::aof::{JobRecord, Record};
-use disque::engine::{Engine, Walk};
+use disque::engine::Walk;
+use disque::internals::Engine;
 use disque::types::extras::{ATTRIBUTES, DEAD_LETTER, GROUP, PREPARED, PRIORITY, Pairs};
 use disque::types::{BodyArg, JobId, JobImage, SpilledBody};
 use foldhash::fast::FixedState;
@@ -25,7 +26,7 @@ pub struct Census {
     pub live: BTreeSet<usize>,
     /// The jobs that were prepared and not committed when they were first seen.
     pub prepared: BTreeSet<usize>,
-    /// Two sides of a partition can give one ID to jobs with the same key and different bodies.
+    /// Two sides of a partition can give one ID to successors of one job with different bodies.
     by_id: HashMap<JobId, Vec<usize>, FixedState>,
     /// For each job, the number of the last scan that saw it, and whether it was queued.
     seen: Vec<(u64, bool)>,
