@@ -196,6 +196,16 @@ fn a_seed_whose_node_goes_by_another_address_is_met_once() {
 }
 
 #[test]
+fn all_nodes_list_the_announced_client_port_of_a_node_that_was_met_at_its_real_one() {
+    let mut net = Net::cluster(2);
+    let place = net.add_node(3, EngineSettings { port: 8000, ..net.nodes[0].settings.clone() });
+    let meet = ClusterRequest::Meet { ip: ip(3), port: 7711, bus_port: 17711 };
+    assert!(matches!(net.ask(0, meet), Reply::Ok));
+    net.run(Millis(10_000));
+    assert_eq!([0, 1, place].map(|place| net.hello(place, id(3)).port), [8000; 3]);
+}
+
+#[test]
 fn a_full_table_refuses_another_node_and_says_so() {
     let mut net = Net::of(65);
     for place in 1..64 {

@@ -223,6 +223,7 @@ impl Cluster {
 
     /// A member says PONG on this node's link to it.
     fn answered(&mut self, node: NodeIndex, header: &Header, turn: &mut Turn<'_>) {
+        self.learn_client_port(node, header);
         let row = &self.table[node];
         // What it announces itself, at the very place where it was found, is beyond doubt.
         let announced = header.ip.and_then(|ip| Address::announced(header, ip));
@@ -253,6 +254,18 @@ impl Cluster {
             && self.may_doubt(node, turn)
         {
             self.move_node(node, address, turn);
+        }
+    }
+
+    /// A member that answers at the bus address which it announces also knows its client port better than CLUSTER MEET did.
+    fn learn_client_port(&mut self, node: NodeIndex, header: &Header) {
+        if let Some(dialed) = self.table[node].address
+            && let Some(own) = Address::announced(header, dialed.ip)
+            && own != dialed
+            && own.bus() == dialed.bus()
+        {
+            self.table.update(node, |row| (row.address, row.answered_at) = (Some(own), Some(own)));
+            self.unsaved = true;
         }
     }
 
