@@ -57,7 +57,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::Enqueue { ids }
         | Request::Nack { ids, .. }
         | Request::Dequeue { ids } => jobs(ids, Right::Read),
-        Request::Fenced(fenced, _) => see(Need::Job(fenced.id, Right::Read)),
+        Request::Fenced(fenced, ..) => see(Need::Job(fenced.id, Right::Read)),
         Request::Cancel { ids } => jobs(ids, Right::Write),
         Request::Working { id, .. } | Request::Show { id, .. } => {
             id.iter().for_each(|id| see(Need::Job(*id, Right::Read)));

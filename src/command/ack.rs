@@ -6,7 +6,7 @@ use super::job::{ID, IDS, KEY_FORM, names_key, parse_addjob, queue_and_key};
 use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::internal::Request;
+use crate::engine::internal::{Attempt, Request};
 use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Unique, WaitJob};
 use crate::types::extras::MAX_RESULT;
 use crate::types::{ArgList, Args, JobId, Millis};
@@ -36,9 +36,14 @@ pub(super) fn token(text: &[u8]) -> Result<u64, CommandError> {
 }
 
 /// The request of a worker that shows its token.
-pub(super) fn fenced<'a>(id: &[u8], token: u64, act: FencedAct<'a>) -> Result<Request<'a>, CommandError> {
+pub(super) fn fenced<'a>(
+    id: &[u8],
+    token: u64,
+    act: FencedAct<'a>,
+    attempt: Attempt,
+) -> Result<Request<'a>, CommandError> {
     let id = arguments::job_id(id)?.ok_or(CommandError::BadJobId)?;
-    Ok(Request::Fenced(Box::new(Fenced { id, token, act }), None))
+    Ok(Request::Fenced(Box::new(Fenced { id, token, act }), None, attempt))
 }
 
 /// Some words of an ACKJOB are no IDs: they must be `id TOKEN token`.
@@ -49,7 +54,9 @@ fn parse_ack_with_token<'a>(
 ) -> Result<Request<'a>, CommandError> {
     let is_token = |word: &[u8]| word.eq_ignore_ascii_case(b"TOKEN");
     match words.iter().take(4).collect::<Vec<_>>()[..] {
-        [id, word, number] if is_token(word) => fenced(id, token(number)?, FencedAct::Ack { result }),
+        [id, word, number] if is_token(word) => {
+            fenced(id, token(number)?, FencedAct::Ack { result }, Attempt::Counted)
+        }
         _ if words.iter().any(is_token) => Err(CommandError::TokenForm),
         _ => Err(CommandError::BadJobId),
     }
@@ -164,7 +171,12 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             return Err(CommandError::ResultTooLong);
         }
         let words: Vec<&[u8]> = args.list_from(1).iter().collect();
-        return fenced(words[0], token(words[4])?, FencedAct::Ack { result: Some(words[2]) });
+        return fenced(
+            words[0],
+            token(words[4])?,
+            FencedAct::Ack { result: Some(words[2]) },
+            Attempt::Counted,
+        );
     }
     let count = args.len();
     let has_result = count >= 3 && args.at(count - 2).eq_ignore_ascii_case(b"RESULT");

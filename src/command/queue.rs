@@ -8,7 +8,7 @@ use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::Request;
+use crate::engine::internal::{Attempt, Request};
 use crate::engine::{
     Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, Order, PauseState, Wait, With,
 };
@@ -321,7 +321,11 @@ fn parse_working(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let WorkingOptions { lease, token, progress } = options;
     let Some(token) = token else { return Ok(Request::Working { id, lease, progress }) };
     let id = id.ok_or(CommandError::BadJobId)?;
-    Ok(Request::Fenced(Box::new(Fenced { id, token, act: FencedAct::Working { lease } }), progress))
+    Ok(Request::Fenced(
+        Box::new(Fenced { id, token, act: FencedAct::Working { lease } }),
+        progress,
+        Attempt::Counted,
+    ))
 }
 
 /// The options of NACK, which stand behind the IDs.
@@ -330,10 +334,11 @@ struct NackOptions {
     delay: Option<Millis>,
     reason: Option<usize>,
     dead: bool,
+    attempt: Attempt,
     token: Option<u64>,
 }
 
-static NACK_OPTIONS: [OptionRow<NackOptions>; 4] = [
+static NACK_OPTIONS: [OptionRow<NackOptions>; 5] = [
     OptionRow::value(
         "DELAY",
         "duration",
@@ -353,9 +358,17 @@ static NACK_OPTIONS: [OptionRow<NackOptions>; 4] = [
     OptionRow::value("TOKEN", TOKEN.name, TOKEN.kind, TOKEN.summary, |options, value| {
         token(value).map(|token| options.token = Some(token))
     }),
+    OptionRow::flag(
+        "NOCOUNT",
+        "nocount",
+        "count no failure and apply no backoff; not with DEAD",
+        |options| {
+            options.attempt = Attempt::Uncounted;
+        },
+    ),
 ];
 
-static NACK_DOCS: [ArgDoc; 4] = options::docs(&NACK_OPTIONS);
+static NACK_DOCS: [ArgDoc; 5] = options::docs(&NACK_OPTIONS);
 
 fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is_option = |word: &[u8]| {
@@ -369,11 +382,15 @@ fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if !ids.iter().all(JobId::is_well_shaped) {
         return Err(CommandError::BadJobId);
     }
+    let attempt = options.attempt;
+    if options.dead && attempt == Attempt::Uncounted {
+        return Err(CommandError::Syntax);
+    }
     let reason = options.reason.and_then(|at| words.iter().nth(at - 1));
     let failure = Failure { delay: options.delay, reason, dead: options.dead };
     match (options.token, ids.iter().next()) {
-        (None, _) => Ok(Request::Nack { ids, failure }),
-        (Some(token), Some(id)) if end == 2 => fenced(id, token, FencedAct::Nack(failure)),
+        (None, _) => Ok(Request::Nack { ids, failure, attempt }),
+        (Some(token), Some(id)) if end == 2 => fenced(id, token, FencedAct::Nack(failure), attempt),
         (Some(_), _) => Err(CommandError::TokenForm),
     }
 }
@@ -502,6 +519,7 @@ mod tests {
             (format!("NACK {ID} dead reason DELAY"), nack(&id, "None Some(\"DELAY\") true")),
             (format!("NACK {ID} DELAY soon"), "-ERR DELAY time must be a non negative number".to_owned()),
             (format!("NACK {ID} DEAD {ID}"), "-ERR syntax error".to_owned()),
+            (format!("NACK {ID} NOCOUNT DEAD"), "-ERR syntax error".to_owned()),
             (format!("NACK {ID} REASON"), "-ERR syntax error".to_owned()),
             (format!("NACK {ID} LATER"), "-BADID Invalid Job ID format.".to_owned()),
             (format!("NACK {BAD_ID}"), "-BADID Invalid Job ID format.".to_owned()),

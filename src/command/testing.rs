@@ -89,7 +89,7 @@ fn show(request: &Request<'_>) -> String {
         Request::FastAck { ids } => format!("FastAck {{ ids: {} }}", list(ids)),
         Request::DelJob { ids } => format!("DelJob {{ ids: {} }}", list(ids)),
         Request::Enqueue { ids } => format!("Enqueue {{ ids: {} }}", list(ids)),
-        Request::Nack { ids, failure: Failure { delay, reason, dead } } => format!(
+        Request::Nack { ids, failure: Failure { delay, reason, dead }, .. } => format!(
             "Nack {{ ids: {}, failure: {:?} {:?} {dead} }}",
             list(ids),
             delay.map(|delay| delay.0),

@@ -108,7 +108,7 @@ impl Server {
             // A trace that does not tell its queue may be anybody's.
             *id = id.filter(|id| user.may_read(self.engine.queue_of(id).unwrap_or(b"*")));
         }
-        if let Request::Fenced(fenced, _) = &request
+        if let Request::Fenced(fenced, ..) = &request
             && self.lookups.queue_of(&fenced.id, &self.engine).is_none()
         {
             return Err(refusal_text(self.refusal_of_token(fenced.id)).into_owned());

@@ -50,6 +50,7 @@ mod scaling;
 mod schedules;
 mod talk;
 mod topics;
+mod uncounted;
 
 // What an operator sees of all jobs, and does to them.
 mod orders;

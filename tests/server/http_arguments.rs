@@ -77,6 +77,16 @@ fn job_ids_need_no_escaping_in_a_path_or_query() {
 }
 
 #[test]
+fn a_job_is_given_back_without_a_failure() {
+    let http = start();
+    let id = text(&http.server.connect().run("ADDJOB once x 0 MAXDELIVERIES 1"));
+    for token in 1..=2 {
+        assert_eq!(http.get("/getjob/nohang/from/once").json()["result"][0][1], id.as_str());
+        assert_eq!(http.get(&format!("/nack/{id}/token/{token}/nocount")).json()["result"], 1);
+    }
+}
+
+#[test]
 fn a_filter_needs_no_escaping_either() {
     let http = start();
     assert_eq!(http.get("/echo/<a>#`").json()["result"], "<a>#`");

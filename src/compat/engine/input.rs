@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::bus::Header;
 use crate::compat::bus::Message;
 use crate::compat::{Convert, released_enum};
-use crate::engine::internal::{Control as CoreControl, Input as CoreInput, Request as CoreRequest};
+use crate::engine::internal::{Attempt, Control as CoreControl, Input as CoreInput, Request as CoreRequest};
 use crate::engine::{
     AddJob, AddJobs, AddUnique, AskPiece, ClientId, ClusterRequest, CronRequest, EngineSettings, Failure,
     Fenced, GetByPattern, GetJob, Global, HandedJob, JScan, KeyRequest, LinkId, MoveJobs, Order, PauseState,
@@ -84,7 +84,7 @@ released_enum! {
         /// WAITJOB.
         WaitJob(value: WaitJob<'a>),
         /// ACKJOB, NACK or WORKING with TOKEN.
-        Fenced(value: Box<Fenced<'a>>; None),
+        Fenced(value: Box<Fenced<'a>>; None; Attempt::Counted),
         /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
         AckJob { ids: ArgList<'a>, result: Option<&'a [u8]> },
         /// FASTACK: deletes jobs everywhere without waiting for confirmations.
@@ -94,7 +94,7 @@ released_enum! {
         /// ENQUEUE: queues active jobs now.
         Enqueue { ids: ArgList<'a> },
         /// NACK: a worker could not do these jobs.
-        Nack { ids: ArgList<'a>, failure: Failure<'a> },
+        Nack { ids: ArgList<'a>, failure: Failure<'a>; attempt: Attempt::Counted },
         /// DEQUEUE: takes jobs out of their queue.
         Dequeue { ids: ArgList<'a> },
         /// WORKING: a worker needs more time. `None` is a well-shaped ID that no job can have.

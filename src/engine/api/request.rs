@@ -34,8 +34,8 @@ pub enum Request<'a> {
     GetByPattern(Box<GetByPattern<'a>>),
     /// WAITJOB.
     WaitJob(WaitJob<'a>),
-    /// ACKJOB, NACK or WORKING with TOKEN, and the text of WORKING's PROGRESS.
-    Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>),
+    /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
+    Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
     AckJob {
         /// The jobs.
@@ -64,6 +64,8 @@ pub enum Request<'a> {
         ids: ArgList<'a>,
         /// What it says about it.
         failure: Failure<'a>,
+        /// Whether that counts against the jobs.
+        attempt: Attempt,
     },
     /// DEQUEUE: takes jobs out of their queue.
     Dequeue {
@@ -337,6 +339,17 @@ pub struct Failure<'a> {
     pub reason: Option<&'a [u8]>,
     /// Whether nobody can do it.
     pub dead: bool,
+}
+
+/// Whether a delivery that ends with NACK counts as a failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Attempt {
+    /// It counts towards `max-deliveries` and the backoff.
+    #[default]
+    Counted,
+    /// NOCOUNT.
+    Uncounted,
 }
 
 /// What is told about a job that is handed out, beside queue, ID and body.

@@ -12,7 +12,7 @@ use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
-use crate::engine::api::request::{AddUnique, Failure, OnceAdded};
+use crate::engine::api::request::{AddUnique, Attempt, Failure, OnceAdded};
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
@@ -31,6 +31,11 @@ const NUMBER: Tag = Tag(1002);
 const REFUSAL: Tag = Tag(1003);
 /// The IDs of the nodes that did not answer the first time.
 const SILENT: Tag = Tag(1004);
+/// NACK's NOCOUNT. A holder of an earlier release ignores it, and counts the failure.
+const UNCOUNTED: Tag = Tag(1005);
+
+/// The options that [`Fenced`] has no field for: WORKING's PROGRESS, and NACK's NOCOUNT.
+type Options<'a> = (Option<&'a [u8]>, Attempt);
 
 /// What a holder can refuse such a command with. The position in this list travels.
 const REFUSALS: [Refusal; 5] =
@@ -74,14 +79,14 @@ impl Forwards {
         replicator: &mut Replicator,
         client: ClientId,
         request: &Fenced<'_>,
-        progress: Option<&[u8]>,
+        options: Options<'_>,
         out: &mut Effects,
     ) {
         if !needs_holder(store, &request.id) {
-            let reply = run_fenced(store, replicator, request, progress, out);
+            let reply = run_fenced(store, replicator, request, options, out);
             return out.reply(client, reply);
         }
-        let worker = Worker { client, id: request.id, command: write_command(request, progress), then: None };
+        let worker = Worker { client, id: request.id, command: write_command(request, options), then: None };
         self.forward(store, worker, peers(store), out);
     }
 
@@ -188,7 +193,7 @@ fn run_fenced(
     store: &mut Store,
     replicator: &mut Replicator,
     request: &Fenced<'_>,
-    progress: Option<&[u8]>,
+    (progress, attempt): Options<'_>,
     out: &mut Effects,
 ) -> Reply {
     let renews = matches!(request.act, FencedAct::Working { .. });
@@ -201,7 +206,9 @@ fn run_fenced(
             store.hold_replies(Hold::Policy);
             Reply::Int(replicator.ack_job(store, request.id, result, out).into())
         }
-        FencedAct::Nack(failure) => Reply::Int(retry::give_back(store, replicator, job, failure, out).into()),
+        FencedAct::Nack(failure) => {
+            Reply::Int(retry::give_back(store, replicator, job, failure, attempt, out).into())
+        }
         FencedAct::Working { lease } => worker::working(store, Some(request.id), lease, progress, out),
     }
 }
@@ -225,11 +232,12 @@ pub(crate) fn forward_message(
         let job = &store.jobs[index];
         job.is_in_flight() || store.is_first_of(job.replicas.confirmed().intersection(others), id)
     });
+    let attempt = command.get(UNCOUNTED).map_or(Attempt::Counted, |_| Attempt::Uncounted);
     let reply = match command.get(COMMAND) {
         _ if !is_responsible => None,
         Some(VERIFY) => verify(store, &id, command),
         _ => read_command(id, command)
-            .map(|fenced| run_fenced(store, replicator, &fenced, command.get(PROGRESS), out)),
+            .map(|fenced| run_fenced(store, replicator, &fenced, (command.get(PROGRESS), attempt), out)),
     };
     let result = match reply {
         Some(Reply::Int(number)) => Extras::NONE.with(NUMBER, &number.to_le_bytes()),
@@ -256,7 +264,7 @@ fn verify(store: &Store, id: &JobId, command: &Extras<'_>) -> Option<Reply> {
     Some(Reply::Int(store.is_token_current(job, command.number(TOKEN)?, false).into()))
 }
 
-fn write_command(request: &Fenced<'_>, progress: Option<&[u8]>) -> Extras<'static> {
+fn write_command(request: &Fenced<'_>, (progress, attempt): Options<'_>) -> Extras<'static> {
     let (word, span, text) = match request.act {
         FencedAct::Ack { result } => ("ack", None, result.map(|result| (RESULT, result))),
         FencedAct::Nack(Failure { delay, reason, dead }) => (
@@ -273,6 +281,9 @@ fn write_command(request: &Fenced<'_>, progress: Option<&[u8]>) -> Extras<'stati
     }
     if let Some((tag, text)) = text {
         command.set(tag, text);
+    }
+    if attempt == Attempt::Uncounted {
+        command.set(UNCOUNTED, b"");
     }
     command
 }

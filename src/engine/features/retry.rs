@@ -9,11 +9,12 @@ use super::dead_letter::{self, Death};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::Backoff;
 use crate::engine::api::reply::Reply;
-use crate::engine::api::request::Failure;
+use crate::engine::api::request::{Attempt, Failure};
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
+use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{BACKOFF, MAX_DELIVERIES};
@@ -34,12 +35,16 @@ pub(crate) fn nack_jobs(
     replicator: &mut Replicator,
     ids: ArgList<'_>,
     failure: Failure<'_>,
+    attempt: Attempt,
     out: &mut Effects,
 ) -> Reply {
     let mut count = 0;
     for id in job_ids(ids) {
         count += i64::from(
-            store.jobs.find(&id).is_some_and(|index| give_back(store, replicator, index, failure, out)),
+            store
+                .jobs
+                .find(&id)
+                .is_some_and(|index| give_back(store, replicator, index, failure, attempt, out)),
         );
     }
     Reply::Int(count)
@@ -50,6 +55,7 @@ pub(crate) fn give_back(
     replicator: &mut Replicator,
     index: JobIndex,
     failure: Failure<'_>,
+    attempt: Attempt,
     out: &mut Effects,
 ) -> bool {
     let is_possible = match store.jobs[index].phase {
@@ -64,6 +70,10 @@ pub(crate) fn give_back(
     if let Some(error) = failure.reason {
         store.record_error(index, error, out);
     }
+    // An at-most-once job has had its only delivery.
+    if attempt == Attempt::Uncounted && !failure.dead && !store.jobs[index].is_at_most_once() {
+        return postpone(store, replicator, index, failure.delay.unwrap_or(Millis(0)), out);
+    }
     let name = store.jobs[index].queue;
     // The name must outlive this job, which may be the last one that refers to it.
     store.queues.retain(name);
@@ -77,6 +87,28 @@ pub(crate) fn give_back(
     }
     store.queues.release(name);
     given_back
+}
+
+/// NACK with NOCOUNT. As after ENQUEUE, `additional_deliveries` grows, which outdates the worker's token and is no failure.
+fn postpone(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    delay: Millis,
+    out: &mut Effects,
+) -> bool {
+    if store.rt.now + delay >= store.jobs[index].expires_at
+        && dead_letter::dead_letter(store, replicator, index, Death::OutOfTime, out)
+    {
+        return true;
+    }
+    // A standby holder does not know of the first delivery.
+    store.jobs[index].flags.insert(JobFlags::ANNOUNCED);
+    if delay > Millis(0) {
+        store.hold_back(index, Cause::Command, delay, out)
+    } else {
+        store.queue(index, Cause::Command, out)
+    }
 }
 
 /// The lease of a worker of this node is over, and the job is not done.

@@ -236,12 +236,12 @@ impl Engine {
                 let Engine { store, replicator, searches, features, .. } = self;
                 return features.commits.enqueue(store, replicator, searches, client, ids, out);
             }
-            Request::Nack { ids, failure } => {
-                retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, out)
+            Request::Nack { ids, failure, attempt } => {
+                retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, attempt, out)
             }
-            Request::Fenced(request, progress) => {
-                let (forwards, text) = (&mut self.features.forwards, progress.as_deref());
-                return forwards.fenced(&mut self.store, &mut self.replicator, client, &request, text, out);
+            Request::Fenced(request, progress, attempt) => {
+                let (forwards, more) = (&mut self.features.forwards, (progress.as_deref(), attempt));
+                return forwards.fenced(&mut self.store, &mut self.replicator, client, &request, more, out);
             }
             Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.store, ids),
             Request::Working { id, lease, progress } => {

@@ -266,7 +266,7 @@ impl Store {
             Request::AckJob { ids, result: Some(result) } => {
                 self.refuses_results(ids.iter().count() * result.len())
             }
-            Request::Fenced(fenced, _) => {
+            Request::Fenced(fenced, ..) => {
                 matches!(fenced.act, FencedAct::Ack { result: Some(result) } if self.refuses_results(result.len()))
             }
             Request::WaitJob(_) => self.memory.waiters as u64 > self.headroom() && self.exceeds_hard_limit(),

@@ -10,7 +10,7 @@ const STEPS: &[&str] = &[
     "GETJOB {NOHANG|TIMEOUT 5|TIMEOUT 4000}{| COUNT 3}{|| LEASE 50ms} FROM {%q|%q %q|PATTERN a*}",
     "{ACKJOB|ACKJOB|FASTACK} $taken%i{|| $taken%i}",
     "ACKJOB $taken%i {RESULT r|TOKEN %i|THEN ADDJOB %q next 1000%o}",
-    "NACK $taken%i{|| $taken%i}{| DELAY 2s| REASON r| DEAD| DEAD}",
+    "NACK $taken%i{|| $taken%i}{| DELAY 2s| REASON r| DEAD| DEAD| NOCOUNT| DELAY 2s NOCOUNT}",
     "WORKING $taken%i{| FOR 3s}",
     "{ENQUEUE|DEQUEUE|NACK|WORKING|SHOW} $any%i",
     "NACK $any%i DEAD",

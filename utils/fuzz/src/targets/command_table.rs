@@ -13,7 +13,8 @@ use disque::engine::{
     ScanBudget, TopicRequest, Wait, With,
 };
 use disque::internals::{
-    COMMANDS, CommandError, CommandTable, Request, Runs, ShellCommand, command_reply, lookup, resolve,
+    Attempt, COMMANDS, CommandError, CommandTable, Request, Runs, ShellCommand, command_reply, lookup,
+    resolve,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
@@ -230,8 +231,8 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::FastAck { ids } => on_ids("FASTACK", ids),
         Request::DelJob { ids } => on_ids("DELJOB", ids),
         Request::Enqueue { ids } => on_ids("ENQUEUE", ids),
-        Request::Nack { ids, failure } => with_failure(on_ids("NACK", ids), failure),
-        Request::Fenced(fenced, progress) => {
+        Request::Nack { ids, failure, attempt } => with_failure(on_ids("NACK", ids), failure, *attempt),
+        Request::Fenced(fenced, progress, attempt) => {
             let begin = |name| {
                 let mut words = on_queue(name, &fenced.id.text());
                 words.option("TOKEN", Some(fenced.token));
@@ -239,7 +240,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             };
             match &fenced.act {
                 FencedAct::Ack { result } => with_text(begin("ACKJOB"), "RESULT", *result),
-                FencedAct::Nack(failure) => with_failure(begin("NACK"), failure),
+                FencedAct::Nack(failure) => with_failure(begin("NACK"), failure, *attempt),
                 FencedAct::Working { lease } => {
                     let mut words = begin("WORKING");
                     words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
@@ -334,7 +335,8 @@ fn with_text(mut words: Words, option: &str, text: Option<&[u8]>) -> Words {
     words
 }
 
-fn with_failure(mut words: Words, failure: &Failure<'_>) -> Words {
+fn with_failure(mut words: Words, failure: &Failure<'_>, attempt: Attempt) -> Words {
+    words.option("NOCOUNT", (attempt == Attempt::Uncounted).then_some(""));
     words.option("DELAY", failure.delay.map(|delay| format!("{}ms", delay.0)));
     words.option("DEAD", failure.dead.then_some(""));
     with_text(words, "REASON", failure.reason)

@@ -17,7 +17,9 @@ use disque::engine::{
     AddJob, ClientId, ClusterRequest, EngineSettings, EvictionPolicy, Failure, GetJob, JScan, JScanReply,
     JobState, JobStates, PauseState, QScan, Replication, ScanBudget, Seed, Wait, With,
 };
-use disque::internals::{Control, Effect, Effects, Engine, Input, Refusal, Reply, Request, encode_reply};
+use disque::internals::{
+    Attempt, Control, Effect, Effects, Engine, Input, Refusal, Reply, Request, encode_reply,
+};
 use disque::resp::{Output, Protocol};
 use disque::types::{Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};
 
@@ -277,7 +279,10 @@ impl World {
             1 => (Request::FastAck { ids: list }, forgetting),
             2 => (Request::DelJob { ids: list }, forgetting),
             3 | 4 => (Request::Enqueue { ids: list }, Asked::Other),
-            5 | 6 => (Request::Nack { ids: list, failure: Failure::default() }, Asked::Other),
+            5 | 6 => (
+                Request::Nack { ids: list, failure: Failure::default(), attempt: Attempt::Counted },
+                Asked::Other,
+            ),
             _ => (Request::Dequeue { ids: list }, Asked::Other),
         };
         self.ask(client, request, asked);

@@ -17,7 +17,7 @@ use disque::engine::{
     AddJob, ClientId, ClusterRequest, EngineSettings, Failure, GetJob, LinkId, PauseState, PeerLinkId,
     Persistence, Replication, Seed, SendTo, Via, Wait, With,
 };
-use disque::internals::{Control, Effect, Effects, Engine, Input, Message, Reply, Request};
+use disque::internals::{Attempt, Control, Effect, Effects, Engine, Input, Message, Reply, Request};
 use disque::types::extras::Tag;
 use disque::types::{Args, BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
@@ -326,7 +326,11 @@ impl World {
             2 => Request::FastAck { ids },
             3 => Request::DelJob { ids },
             4 => Request::Enqueue { ids },
-            5 => Request::Nack { ids, failure: Failure { dead: input.arbitrary()?, ..Failure::default() } },
+            5 => Request::Nack {
+                ids,
+                failure: Failure { dead: input.arbitrary()?, ..Failure::default() },
+                attempt: Attempt::Counted,
+            },
             6 => Request::Dequeue { ids },
             7 => Request::Working { id, lease: None, progress: None },
             _ => Request::Show { id, worker: false },

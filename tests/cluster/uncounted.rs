@@ -1,0 +1,76 @@
+//! NACK NOCOUNT: no holder takes the delivery for a failure.
+
+use disque::types::Millis;
+
+use crate::net::{Net, Place};
+
+/// Waits for the job at a node, and returns the token of the delivery.
+fn fetch(net: &mut Net, place: Place) -> String {
+    let client = net.tell(place, "GETJOB WITHTOKEN FROM q");
+    let answer = net.await_answer(place, client, Millis(120_000)).expect("the job is delivered");
+    net.run(Millis(50));
+    answer.rsplit(':').next().expect("a token").to_owned()
+}
+
+fn dead_letters(net: &mut Net, places: &[Place]) -> usize {
+    net.run(Millis(500));
+    places.iter().filter(|place| net.say(**place, "QLEN q.dead") != ":0").count()
+}
+
+#[test]
+fn only_real_failures_use_up_deliveries_whichever_node_is_told() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 3 RETRY 60 MAXDELIVERIES 2 BACKOFF 1s");
+    for dead in [0, 1] {
+        for round in 0..9 {
+            let token = fetch(&mut net, round / 3);
+            let options = [format!("TOKEN {token}"), "DELAY 2s".to_owned()];
+            assert_eq!(net.say(round % 3, &format!("NACK {job} NOCOUNT {}", options[round % 2])), ":1");
+            assert_eq!(dead_letters(&mut net, &[0, 1, 2]), 0);
+        }
+        fetch(&mut net, 1);
+        assert_eq!(net.say(1, &format!("NACK {job}")), ":1");
+        assert_eq!(dead_letters(&mut net, &[0, 1, 2]), dead);
+    }
+}
+
+#[test]
+fn a_node_without_a_replica_forwards_the_option_and_the_token_ends() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1 RETRY 60 MAXDELIVERIES 1");
+    let nack = format!("NACK {job} TOKEN {} NOCOUNT", fetch(&mut net, 0));
+    let client = net.tell(1, &nack);
+    assert_eq!(net.await_answer(1, client, Millis(1000)).as_deref(), Some(":1"));
+    assert_eq!(fetch(&mut net, 0), "2");
+    assert!(net.say(0, &nack).starts_with("-STALE"));
+    assert_eq!(net.show(0, &job, "nacks").as_deref(), Some("0"));
+}
+
+#[test]
+fn a_snooze_and_its_deliveries_outlast_a_restart_of_all_nodes() {
+    let mut net = Net::cluster(3);
+    net.turn_files_on(&[0, 1, 2]);
+    let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 3 RETRY 5 MAXDELIVERIES 1");
+    fetch(&mut net, 0);
+    assert_eq!(net.say(0, &format!("NACK {job} DELAY 60 NOCOUNT")), ":1");
+    net.run(Millis(2000));
+    (0..3).for_each(|place| net.kill(place));
+    let places = [0, 1, 2].map(|place| net.restart_from_file(place));
+    net.run(Millis(50_000));
+    assert_eq!(places.map(|place| net.say(place, "QLEN q")), [":0"; 3]);
+    fetch(&mut net, places[1]);
+    assert_eq!(dead_letters(&mut net, &places), 0);
+    assert_eq!(net.say(places[1], &format!("NACK {job}")), ":1");
+    assert_eq!(dead_letters(&mut net, &places), 1);
+}
+
+#[test]
+fn a_job_that_cannot_be_delivered_again_is_dead_lettered() {
+    for (options, delay) in [("TTL 60", 60), ("RETRY 0 MAXDELIVERIES 1", 0)] {
+        let mut net = Net::cluster(3);
+        let job = net.add_job(0, &format!("ADDJOB q x 1000 REPLICATE 1 {options}"));
+        fetch(&mut net, 0);
+        assert_eq!(net.say(0, &format!("NACK {job} DELAY {delay} NOCOUNT")), ":1");
+        assert_eq!(dead_letters(&mut net, &[0]), 1, "{options}");
+    }
+}
