@@ -17,7 +17,10 @@ from pathlib import Path
 RELEASE = "b9bbd65"
 #: Tests of the release that assert a result which has since been corrected, each with the reason. The key is the name
 #: in the report: `module.Class.test` for Python, the title for Node. An entry whose test does not fail is an error.
-EXCEPTIONS: dict[str, str] = {}
+EXCEPTIONS: dict[str, str] = dict.fromkeys(
+    ["test_worker.Threads.test_what_is_not_done_in_time_is_given_back", "what is not done in time is given back"],
+    "it expects a shutdown to count as a failure, in `nacks`",
+)
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]

@@ -301,15 +301,18 @@ class Disque {
   }
 
   async nack(ids, all) {
-    const { delay, reason, dead = false, token, [ROUTE]: route } = checked(all, ['delay', 'reason', 'dead', 'token']);
+    const { delay, reason, dead = false, count: counts = true, token, [ROUTE]: route } = checked(all, ['delay', 'reason', 'dead', 'count', 'token']);
     const names = [ids].flat();
     const options = fence(token);
     if (delay !== undefined) options.push('DELAY', duration(delay));
     if (dead) options.push('DEAD');
     if (reason !== undefined) options.push('REASON', reason);
-    if (options.length > 0 && !this.#lacking.has('NACK')) {
+    // The lack of NOCOUNT is not remembered, since the nodes may be upgraded.
+    const forms = counts === false && !dead ? [[...options, 'NOCOUNT']] : [];
+    if (options.length > 0 && !this.#lacking.has('NACK')) forms.push(options);
+    for (const form of forms) {
       try {
-        return Number(await this.#send(['NACK', ...names, ...options], route));
+        return Number(await this.#send(['NACK', ...names, ...form], route));
       } catch (error) {
         // Servers without these options take their words for IDs.
         if (!isSyntaxError(error) && error.code !== 'BADID') throw error;

@@ -6,7 +6,7 @@ const { StringDecoder } = require('node:string_decoder');
 const { inspect } = require('node:util');
 
 const { CLUSTER, ROUTE, STATE } = require('./client.js');
-const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, TryAgain, Unreachable, Unsupported } = require('./errors.js');
+const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unreachable, Unsupported } = require('./errors.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
@@ -38,6 +38,8 @@ const MAX_RESULT_BYTES = 64 * 1024;
 const MAX_REASON_BYTES = 4096;
 /** The wait before an acknowledgement is sent again. */
 const ACK_RETRY = 250;
+/** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */
+const DEFAULT_SNOOZE = 1000;
 
 /** One line, and for an unexpected error its stack trace. Handlers can throw any value. @param {any} error */
 function describe(error) {
@@ -255,7 +257,7 @@ class Delivery {
   #delayOf({ delay }) {
     if (delay === undefined || delay === null) return undefined;
     if (Number.isFinite(Number(delay))) return Math.max(0, delay);
-    this.report(new TypeError(`the job is retried after its backoff, since ${delay} is no delay in milliseconds`));
+    this.report(new TypeError(`the job is retried after the default delay, since ${delay} is no delay in milliseconds`));
     return undefined;
   }
 
@@ -268,8 +270,12 @@ class Delivery {
     // After a lost lease, NACK would queue a job that another worker is running.
     if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !(error instanceof GiveUp))) return;
     const { disque } = this.#context;
+    /** @type {import('./index.d.ts').NackOptions} */
     const failure =
       error instanceof TryAgain ? { delay: this.#delayOf(error), reason: error.message || undefined } : { reason: describe(error) };
+    if (error instanceof Snooze) Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
+    // A shutdown is no failure of the job.
+    if (error instanceof JobAborted && error.reason === 'shutdown') failure.count = false;
     try {
       const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, dead: error instanceof GiveUp });
       // Without a token, a second NACK could take the job from its next worker.

@@ -35,6 +35,9 @@ class TryAgain extends Error {
   }
 }
 
+/** Like `TryAgain`, but no failure is counted towards `maxDeliveries`, and the default delay is one second. */
+class Snooze extends TryAgain {}
+
 /** Thrown by a handler: no other try will help. The job goes to the dead ones. */
 class GiveUp extends Error {}
 
@@ -87,6 +90,7 @@ module.exports = {
   Refused,
   Unsupported,
   TryAgain,
+  Snooze,
   GiveUp,
   JobFailed,
   JobAborted,

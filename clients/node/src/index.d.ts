@@ -185,6 +185,8 @@ export interface NackOptions {
   reason?: string;
   /** No other try will help. Rejects with `Unsupported` if the server keeps no dead jobs. */
   dead?: boolean;
+  /** `false` counts no failure towards `maxDeliveries`, and applies no backoff. Servers without NOCOUNT count one. */
+  count?: boolean;
 }
 
 /** `T` is the type of the body's JSON. It is not checked at run time. */
@@ -416,6 +418,8 @@ export class TryAgain extends Error {
   constructor(reason?: string, options?: { delay?: number });
   readonly delay?: number;
 }
+/** Like `TryAgain`, but no failure is counted towards `maxDeliveries`, and the default delay is one second. */
+export class Snooze extends TryAgain {}
 /** Thrown by a handler: no other try will help. */
 export class GiveUp extends Error {}
 /** The job of `call` ended without being acknowledged. */

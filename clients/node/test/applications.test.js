@@ -11,7 +11,7 @@ import * as library from '../src/index.js';
 import { cluster, eventually } from './servers.js';
 import { client, infoNumber, latch, single, work } from './setup.js';
 
-const { GiveUp, JobFailed, NoResult, Then, TimedOut, TryAgain, Worker } = library;
+const { GiveUp, JobFailed, NoResult, Snooze, Then, TimedOut, TryAgain, Worker } = library;
 
 /** Gives each connection to the next node. */
 async function balancer(t, nodes) {
@@ -108,6 +108,20 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     const { address, disque } = await single(t);
     work(t, address, { q: (job) => (job.attempt > 1 ? 'done' : Promise.reject(new TryAgain('', { delay: Number(job.text) }))) });
     for (const delay of ['-1', 'NaN']) assert.equal(String(await disque.call('q', delay, { timeout: 20_000 })), 'done');
+  });
+
+  test('a snooze and a deploy use up no attempt', async (t) => {
+    const { address, disque } = await single(t);
+    const id = await disque.add('q', 'x', { maxDeliveries: 1, backoff: 600_000 });
+    const worker = new Worker(address, { grace: 0 }).handle('q', async (job) => {
+      if (job.attempt <= 2) throw new Snooze('busy', { delay: [10, -1][job.attempt - 1] });
+      worker.stop();
+      await once(job.signal, 'abort');
+      job.signal.throwIfAborted();
+    });
+    await run(t, worker);
+    const [job] = await disque.fetch(['q', 'q.dead']);
+    assert.deepEqual([job.id, job.nacks, await job.nack({ count: false }), await disque.length('q')], [id, 0, 1, 1]);
   });
 
   test('a worker runs again after a stop', async (t) => {

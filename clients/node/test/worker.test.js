@@ -107,7 +107,8 @@ test('what is not done in time is given back', async (t) => {
   await begun;
   worker.stop();
   await run;
-  assert.equal((await disque.fetch('q'))[0].nacks, 1);
+  const [job] = await disque.fetch('q');
+  assert.deepEqual([job.nacks, job.attempt], [0, 2]);
   letGo();
 });
 

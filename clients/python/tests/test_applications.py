@@ -71,6 +71,27 @@ class Threads(WorkerTest):
         for index in range(len(delays)):
             self.assertEqual(self.disque.call("q", str(index), timeout=PATIENCE), b"done")
 
+    def test_a_snooze_and_a_deploy_use_up_no_attempt(self):
+        started = threading.Event()
+
+        @self.worker.on("q")
+        async def handle(job):
+            if job.attempt <= 2:
+                raise disque.Snooze(delay=[0.01, -1][job.attempt - 1])
+            started.set()
+            await job.cancellation.wait_async()
+            job.cancellation.check()
+
+        self.worker.grace = 0
+        id = self.disque.add("q", "x", max_deliveries=1, backoff=600)
+        stop = self.start()
+        self.assertTrue(started.wait(PATIENCE))
+        stop()
+        [job] = self.disque.fetch("q", "q.dead", timeout=PATIENCE)
+        self.assertEqual((job.id, job.nacks), (id, 0))
+        self.assertEqual(self.disque.snooze(id, token=job.token), 1)
+        self.assertEqual(self.disque.length("q"), 1)
+
     def test_it_runs_again_after_a_stop(self):
         self.worker.on("q")(lambda job: "done")
         for _ in range(2):

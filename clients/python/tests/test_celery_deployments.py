@@ -2,6 +2,7 @@
 
 import pickle
 import signal
+from unittest import mock
 
 import disque
 import kombu
@@ -85,6 +86,17 @@ def long():
             self.assertRaises(disque.DisqueError, message.ack)
             self.node.start()
             self.assertIn(self.disque.wait(message.delivery_tag, timeout=PATIENCE)[0].state, ("done", "unknown"))
+
+    def test_a_task_that_is_rejected_during_a_shutdown_uses_up_no_attempt(self):
+        self.disque.set_policy("q", max_deliveries=1)
+        with kombu.Connection(self.url) as connection:
+            queue = connection.SimpleQueue("q")
+            queue.put("x")
+            with mock.patch("celery.worker.state.should_stop", 0):
+                queue.get_nowait().requeue()
+            self.assertEqual(self.disque.length("q"), 1)
+            queue.get_nowait().requeue()
+            self.assertEqual(self.disque.length("q.dead"), 1)
 
     def test_socket_timeouts(self):
         app = self.app(self.url, broker_transport_options={"socket_timeout": 0.2}, redis_socket_timeout=0.3)

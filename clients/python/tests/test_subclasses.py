@@ -65,6 +65,15 @@ class Threads(ServerTest):
             id = self.disque.add("q", body, backoff=60)
             self.assertEqual(self.calls.get(timeout=PATIENCE), (name, (id, *extra), {**options, "token": 1}))
 
+    def test_a_snooze_goes_through_nack_and_still_counts_no_failure(self):
+        def handle(job):
+            raise disque.Snooze(delay=60)
+
+        id = self.disque.add("q", "x", max_deliveries=1)
+        self.start(self.recording("nack"), handle)
+        self.assertEqual(self.calls.get(timeout=PATIENCE), ("nack", (id,), {"delay": 60, "token": 1}))
+        eventually(lambda: self.disque.show(id)["additional-deliveries"], "it is snoozed")
+
     def test_fetching_goes_through_fetch(self):
         self.start(self.recording("fetch"), lambda job: None)
         self.assertEqual(self.calls.get(timeout=PATIENCE)[:2], ("fetch", ("q",)))

@@ -33,7 +33,7 @@ from .errors import (
 from .jobs import End, Job
 from .records import Binding, DeadLetter, Policy, Schedule
 from .tasks import Task, TaskHandle
-from .worker import GiveUp, TryAgain, Worker
+from .worker import GiveUp, Snooze, TryAgain, Worker
 
 __all__ = [
     "AccessDenied",
@@ -62,6 +62,7 @@ __all__ = [
     "Refused",
     "ReplyLost",
     "Schedule",
+    "Snooze",
     "Stale",
     "Task",
     "TaskHandle",

@@ -36,6 +36,8 @@ EXCLUSIVE_WAITS = 64
 renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = ContextVar("renewal", default=None)
 #: The job ID and result of a worker's acknowledgement, which an override of `Disque.ack` does not pass on.
 completion: ContextVar[tuple[str, bytes] | None] = ContextVar("completion", default=None)
+#: The jobs whose NACK is to count no failure, which an override of `Disque.nack` does not pass on.
+uncounted: ContextVar[Sequence[str]] = ContextVar("uncounted", default=())
 
 #: Seconds, or a `timedelta`.
 Duration = float | timedelta
@@ -231,6 +233,13 @@ class Core:
         options += ["DELAY", duration(delay)] if delay is not None else []
         options += ["DEAD"] if dead else []
         options += ["REASON", reason] if reason is not None else []
+        if ids and not dead and list(ids) == uncounted.get():
+            try:
+                return int((yield from self.command(["NACK", *ids, *options, "NOCOUNT"])))
+            except Refused as error:
+                # An earlier release counts the failure. This is not remembered, since its nodes may be upgraded.
+                if not isinstance(error, BadJobId) and "syntax error" not in str(error):
+                    raise
         if options and "NACK" not in self.lacking:
             try:
                 return int((yield from self.command(["NACK", *ids, *options])))
@@ -245,6 +254,13 @@ class Core:
         if dead:
             raise Unsupported("this server keeps no dead jobs: acknowledge the job, and add it to a queue of your own")
         return (yield from self.on_jobs("NACK", ids, repeatable=False))
+
+    def snooze(self, ids: Sequence[str], delay: Duration, reason: str | None, token: int) -> Call[int]:
+        previous = uncounted.set(list(ids))
+        try:
+            return (yield from self.nack(ids, delay, reason, False, token))
+        finally:
+            uncounted.reset(previous)
 
     def working(
         self, id: str, lease: float | None, token: int = 0, node: Address | None = None, progress: str | None = None

@@ -16,7 +16,7 @@ from ._core import Core, seconds
 from ._lease import Lease
 from ._protocol import Call
 from ._results import Then
-from ._work import GiveUp, TryAgain, log
+from ._work import GiveUp, Snooze, TryAgain, log
 from .cancellation import JobAborted
 from .errors import OUTAGES, Cancelled, DisqueError, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job
@@ -33,6 +33,8 @@ LONGEST_RESULT = 64 * 1024
 LONGEST_REASON = 4096
 #: Seconds between attempts to settle a job during an outage.
 SETTLE_RETRY = 0.25
+#: Seconds for a `Snooze` without a delay. With none, the job would spin, since no limit ends it.
+DEFAULT_SNOOZE = 1.0
 
 _discarded_types: set[type] = set()
 
@@ -139,14 +141,18 @@ class Delivery:
             return (yield from self._dead_letter(core, reason))
         if isinstance(error, TryAgain):
             delay, reason = _delay(job, error), _one_line(str(error))
-        # A shutdown is no failure of the job, so there is no backoff.
-        elif isinstance(error, JobAborted) and error.reason == "shutdown":
-            delay = 0
         # NACK would take the job from the worker that has it now.
-        if job.cancellation.reason not in ("cancelled", "lease-lost"):
+        if job.cancellation.reason in ("cancelled", "lease-lost"):
+            return
+        # A shutdown is no failure of the job.
+        is_shutdown = isinstance(error, JobAborted) and error.reason == "shutdown"
+        if is_shutdown or isinstance(error, Snooze):
+            pause = 0 if is_shutdown else DEFAULT_SNOOZE if delay is None else delay
+            yield from core.snooze([job.id], pause, reason or None, self.lease.token)
+        else:
             yield from core.nack([job.id], delay, reason or None, False, self.lease.token)
-            if "NACK" in core.lacking:
-                yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
+        if "NACK" in core.lacking:
+            yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
 
     def _dead_letter(self, core: Core, reason: str) -> Call[None]:
         job = self.job
@@ -181,7 +187,7 @@ def _delay(job: Job, again: TryAgain) -> float | None:
     with suppress(TypeError):
         if math.isfinite(delay := seconds(again.delay)):
             return max(0, delay)
-    log.error("job %s of %s is retried after its backoff, since %r is no delay", job.id, job.queue, again.delay)
+    log.error("job %s of %s is retried after the default delay, since %r is no delay", job.id, job.queue, again.delay)
     return None
 
 

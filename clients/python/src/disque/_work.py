@@ -51,6 +51,10 @@ class TryAgain(Exception):
         self.delay = delay
 
 
+class Snooze(TryAgain):
+    """Like `TryAgain`, but no failure is counted towards `max_deliveries`, and the default delay is one second."""
+
+
 class GiveUp(Exception):
     """Raised by a function: no other try will help. The job goes to the dead ones."""
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from . import _features, _fork, _handlers, _results, _signals
 from ._async_slots import AsyncSlots
 from ._async_wire import AsyncWire
-from ._core import AddOptions, Core
+from ._core import AddOptions, Core, Duration
 from ._delivery import Outcome
 from ._loops import LoopCores
 from ._nodes import Tls, Topology, addresses, with_tls
@@ -20,11 +20,11 @@ from ._overrides import WorkerCore
 from ._protocol import Word, to_text
 from ._results import Then
 from ._supervisor import StopRequests, supervise
-from ._work import POLL, Functions, GiveUp, TryAgain, log
+from ._work import POLL, Functions, GiveUp, Snooze, TryAgain, log
 from .jobs import End, Job
 from .records import Binding, DeadLetter, Missed, Policy, Schedule
 
-__all__ = ["Disque", "GiveUp", "Job", "TryAgain", "Worker"]
+__all__ = ["Disque", "GiveUp", "Job", "Snooze", "TryAgain", "Worker"]
 
 if TYPE_CHECKING:
     # In `typing` since Python 3.11.
@@ -107,6 +107,10 @@ class Disque:
     async def nack(self, *ids: str, delay: float | None = None, reason: str | None = None, dead: bool = False, token: int = 0) -> int:
         """Gives jobs back that could not be done; see `disque.Disque.nack`."""
         return await self._run(self._core.nack(ids, delay, reason, dead, token))
+
+    async def snooze(self, *ids: str, delay: Duration = 0, reason: str | None = None, token: int = 0) -> int:
+        """Give jobs back without counting a failure; see `disque.Disque.snooze`."""
+        return await self._run(self._core.snooze(ids, delay, reason, token))
 
     async def working(self, id: str, lease: float | None = None, *, progress: str | None = None) -> float:
         """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once.

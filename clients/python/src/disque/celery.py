@@ -54,7 +54,8 @@ class QoS(virtual.QoS):
     def reject(self, delivery_tag: str, requeue: bool = False) -> None:
         super().ack(delivery_tag)
         if requeue:
-            self.channel.give_back(delivery_tag, failed=True)
+            # With `task_reject_on_worker_lost`, Celery also rejects the tasks that a shutdown has interrupted.
+            self.channel.give_back(delivery_tag, failed=not is_shutting_down())
         else:
             self.channel.finish(delivery_tag)
 

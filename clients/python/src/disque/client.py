@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _features, _results
-from ._core import AddOptions, Core
+from ._core import AddOptions, Core, Duration
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._protocol import Word, to_text
 from ._results import Then
@@ -119,6 +119,10 @@ class Disque:
         `dead`: no other try will help; raises `Unsupported` if the server keeps no dead jobs.
         """
         return self._run(self._core.nack(ids, delay, reason, dead, token))
+
+    def snooze(self, *ids: str, delay: Duration = 0, reason: str | None = None, token: int = 0) -> int:
+        """Give jobs back without counting a failure towards `max_deliveries`. Servers without NOCOUNT count one."""
+        return self._run(self._core.snooze(ids, delay, reason, token))
 
     def working(self, id: str, lease: float | None = None, *, progress: str | None = None) -> float:
         """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once.

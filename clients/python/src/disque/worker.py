@@ -14,11 +14,11 @@ from ._delivery import Outcome
 from ._nodes import Tls
 from ._slots import Slots
 from ._supervisor import StopRequests, supervise
-from ._work import CLEANUP, POLL, Functions, GiveUp, TryAgain, log
+from ._work import CLEANUP, POLL, Functions, GiveUp, Snooze, TryAgain, log
 from .client import Disque
 from .jobs import Job
 
-__all__ = ["GiveUp", "TryAgain", "Worker"]
+__all__ = ["GiveUp", "Snooze", "TryAgain", "Worker"]
 
 
 class Worker(Functions[Callable[[Job], Any]]):

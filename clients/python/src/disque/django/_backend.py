@@ -31,7 +31,7 @@ from ..jobs import Job
 from ..worker import Worker
 from . import _records
 
-#: Deliveries beyond `attempts`, for workers that die or are stopped during a task.
+#: Deliveries beyond `attempts`, for workers that die during a task.
 SPARE_DELIVERIES = 4
 
 
