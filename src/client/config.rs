@@ -31,6 +31,8 @@ pub struct Config {
     pub(super) backoff_max: Duration,
     pub(super) refresh: Duration,
     pub(super) topology: Arc<Topology>,
+    /// For CLIENT SETNAME.
+    pub(super) name: Option<String>,
 }
 
 impl Config {
@@ -64,6 +66,7 @@ impl Config {
             backoff_max: Duration::from_secs(2),
             refresh: Duration::from_secs(10),
             topology: Arc::default(),
+            name: None,
         })
     }
 
@@ -107,6 +110,14 @@ impl Config {
     pub fn certificate(self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Config {
         let identity = Some((certificate.into(), key.into()));
         Config { tls: Some(Trust { identity, ..self.tls.unwrap_or_default() }), ..self }
+    }
+
+    /// Names the connections `host:pid`.
+    pub(super) fn named_after_process(self) -> Config {
+        let host =
+            std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
+        let host = host.as_deref().map_or("unknown", str::trim).replace(|c: char| !c.is_ascii_graphic(), "_");
+        Config { name: Some(format!("{host}:{}", std::process::id())), ..self }
     }
 
     pub(super) fn target(&self, address: Address) -> Target {

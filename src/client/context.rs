@@ -2,10 +2,13 @@
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::AddOptions;
 use super::stop::Stop;
+use super::successor::Successor;
 use crate::types::extras::MAX_PROGRESS;
 
 /// The limit of ACKJOB RESULT.
@@ -92,17 +95,30 @@ pub struct JobContext {
     stop: Stop,
     grace: Duration,
     result: Option<Vec<u8>>,
+    successor: Option<Successor>,
+    /// Whether the handler was told [`Aborted::Shutdown`].
+    was_interrupted: AtomicBool,
 }
 
 impl JobContext {
     pub(super) fn new(signal: Arc<Signal>, reporter: Reporter, stop: Stop, grace: Duration) -> JobContext {
-        JobContext { signal, reporter, stop, grace, result: None }
+        JobContext {
+            signal,
+            reporter,
+            stop,
+            grace,
+            result: None,
+            successor: None,
+            was_interrupted: AtomicBool::new(false),
+        }
     }
 
     /// An error if the handler should end. Return it with `?`: a handler that returns `Ok` has done its job.
     pub fn check(&self) -> Result<(), Aborted> {
         let is_grace_over = self.stop.stopped_at().is_some_and(|at| at.elapsed() >= self.grace);
-        self.signal.reason().or(is_grace_over.then_some(Aborted::Shutdown)).map_or(Ok(()), Err)
+        let reason = self.signal.reason().or(is_grace_over.then_some(Aborted::Shutdown));
+        self.was_interrupted.fetch_or(reason == Some(Aborted::Shutdown), Ordering::Relaxed);
+        reason.map_or(Ok(()), Err)
     }
 
     /// Sleeps, but ends early with the error of [`JobContext::check`].
@@ -133,7 +149,17 @@ impl JobContext {
         self.result.is_some()
     }
 
-    pub(super) fn into_result(self) -> Option<Vec<u8>> {
-        self.result
+    /// If the handler returns `Ok`, this job is added as its own is acknowledged. If the server refuses it, the handler's
+    /// job fails and is retried. A second call replaces the first.
+    pub fn then(&mut self, queue: impl AsRef<[u8]>, body: impl AsRef<[u8]>, options: &AddOptions) {
+        self.successor = Some(Successor::new(queue.as_ref(), body.as_ref(), options));
+    }
+
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.was_interrupted.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn into_outcome(self) -> (Option<Vec<u8>>, Option<Successor>) {
+        (self.result, self.successor)
     }
 }

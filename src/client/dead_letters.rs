@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
 
-use super::connection::Address;
 use super::jobs::{job_id, jobs, unexpected};
+use super::peers::Peer;
 use super::{Client, Error, Fields, JobId, Reply, Twice, words};
 
 /// A job that failed for good.
@@ -58,12 +58,13 @@ impl Client {
             Some(name) if name != "default" => name.into_bytes(),
             _ => [queue, b".dead"].concat(),
         };
-        let own = self.session()?.address().clone();
+        self.session()?;
+        let own = self.current.as_ref().expect("`session` has connected").peer();
         let mut letters = Vec::new();
         for node in self.config.topology.nodes_from(&own) {
             match self.dead_letters_at(&node, queue, &dead_queue, count) {
                 Ok(found) => letters.extend(found),
-                Err(error) if error.is_passing() && node != own => {}
+                Err(error) if error.is_passing() && node.id != own.id => {}
                 Err(error) => return Err(error),
             }
         }
@@ -76,7 +77,7 @@ impl Client {
     /// Several queues can share a dead-letter queue, so this looks deeper until it has enough.
     fn dead_letters_at(
         &mut self,
-        node: &Address,
+        node: &Peer,
         queue: &[u8],
         dead_queue: &[u8],
         count: usize,

@@ -264,10 +264,7 @@ impl Client {
 
     /// NACK with REASON: gives a job back, and says why. A server that knows no reasons gets none.
     pub fn nack_because(&mut self, id: &JobId, failure: &Failure) -> Result<u64, Error> {
-        match self.number(&failure.nack(id), Twice::Harmful) {
-            Err(Error::Refused { code, .. }) if &*code == "BADID" => self.nack(&[*id]),
-            answer => answer,
-        }
+        failure.nack(id, 0, |command| self.number(command, Twice::Harmful))
     }
 
     /// ENQUEUE: queues jobs now that are not queued.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::connection::Address;
 use super::context::{Aborted, Signal};
 use super::jobs::unexpected;
 use super::options::duration;
-use super::{Client, Error, Failure, Fields, JobId, Reply, words};
+use super::peers::Peer;
+use super::{Client, Error, Failure, Fields, Job, JobId, Reply, Twice, words};
 
 /// The longest time between renewals, which also detect a cancellation.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -19,13 +19,15 @@ const ASSUMED_LENGTH: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(super) struct Lease {
     pub(super) id: JobId,
+    /// 0 if the server gave none.
+    token: u64,
     pub(super) signal: Arc<Signal>,
     /// The handler's latest report, which every renewal carries.
     pub(super) progress: Option<String>,
     /// An older server has refused PROGRESS.
     lacks_progress: bool,
     /// The node that delivered the job or last renewed its lease.
-    node: Address,
+    node: Peer,
     /// Known from the first renewal on; zero for a job that is delivered at most once.
     length: Option<Duration>,
     /// Plain WORKING is refused after half of the job's TTL; from then on the length must be named.
@@ -42,9 +44,10 @@ pub(super) enum Renewed {
 }
 
 impl Lease {
-    pub(super) fn new(id: JobId, node: Address) -> Lease {
+    pub(super) fn new(job: &Job, node: Peer) -> Lease {
         Lease {
-            id,
+            id: job.id,
+            token: job.token,
             signal: Arc::default(),
             progress: None,
             lacks_progress: false,
@@ -77,7 +80,7 @@ impl Lease {
         if have_all_answered { self.end(Aborted::LeaseLost) } else { Renewed::No(AFTER_FAILURE) }
     }
 
-    fn renew_at(&mut self, client: &mut Client, node: &Address) -> Result<(), Error> {
+    fn renew_at(&mut self, client: &mut Client, node: &Peer) -> Result<(), Error> {
         let mut command = words(&[b"WORKING", &self.id.text()]);
         if !self.is_late {
             match self.send(client, node, &command) {
@@ -103,7 +106,7 @@ impl Lease {
     }
 
     /// Sends WORKING, with the progress if the server knows that option.
-    fn send(&mut self, client: &mut Client, node: &Address, command: &[Vec<u8>]) -> Result<Reply, Error> {
+    fn send(&mut self, client: &mut Client, node: &Peer, command: &[Vec<u8>]) -> Result<Reply, Error> {
         if let Some(text) = self.progress.as_ref().filter(|_| !self.lacks_progress) {
             match client.run_at(node, &[command, &words(&[b"PROGRESS", text.as_bytes()])].concat()) {
                 Err(error) if error.code() == Some("ERR") => self.lacks_progress = true,
@@ -113,7 +116,7 @@ impl Lease {
         client.run_at(node, command)
     }
 
-    fn look_up_length(&self, client: &mut Client, node: &Address) -> Duration {
+    fn look_up_length(&self, client: &mut Client, node: &Peer) -> Duration {
         let reply = client.run_at(node, &words(&[b"SHOW", &self.id.text()]));
         let shown = reply.ok().as_ref().and_then(Fields::from_reply);
         let number = |name| shown.as_ref()?.number(name).map(i64::unsigned_abs);
@@ -139,22 +142,37 @@ impl Lease {
         Renewed::Never
     }
 
-    /// NACK, or ENQUEUE for a job that was not started. Errors are ignored: the end of the lease has the same effect.
-    pub(super) fn give_back(&self, client: &mut Client, failure: Option<&Failure>) {
-        let command =
-            failure.map_or_else(|| words(&[b"ENQUEUE", &self.id.text()]), |failure| failure.nack(&self.id));
-        // Only a node with a replica can take the job back, and the client may have moved to another.
-        let is_elsewhere =
-            client.current.as_ref().is_none_or(|current| *current.session.address() != self.node);
-        if is_elsewhere && !client.config.topology.has_failed(&self.node) {
-            match client.run_at(&self.node, &command) {
-                Ok(_) | Err(Error::Lost { .. }) => return,
+    /// NACK, or ENQUEUE for a job that was not started. Returns whether [`Lease::report_again`] is needed. Other errors
+    /// are ignored: the end of the lease has the same effect.
+    pub(super) fn give_back(&self, client: &mut Client, failure: Option<&Failure>) -> bool {
+        let outcome = match failure {
+            Some(failure) => {
+                failure.nack(&self.id, 0, |command| self.send_to_holder(client, command, Twice::Harmful))
+            }
+            None => self.send_to_holder(client, &words(&[b"ENQUEUE", &self.id.text()]), Twice::Harmless),
+        };
+        // Without a token, a later NACK could take the job from its next worker.
+        failure.is_some() && self.token > 0 && outcome.is_err_and(|error| error.is_passing())
+    }
+
+    /// Repeats a NACK that no node has confirmed. Any node takes it, by its token. Returns whether it is needed again.
+    pub(super) fn report_again(&self, client: &mut Client, failure: &Failure) -> bool {
+        let outcome = failure.nack(&self.id, self.token, |command| client.number(command, Twice::Harmless));
+        outcome.is_err_and(|error| error.is_passing())
+    }
+
+    /// Only a node with a replica can take the job back, and the client may have moved to another.
+    fn send_to_holder(&self, client: &mut Client, command: &[Vec<u8>], twice: Twice) -> Result<(), Error> {
+        let is_elsewhere = client.current.as_ref().is_none_or(|current| !current.is(&self.node));
+        if is_elsewhere && !client.config.topology.has_failed(&self.node.address) {
+            match client.run_at(&self.node, command) {
+                Ok(_) => return Ok(()),
+                Err(error) if matches!(error, Error::Lost { .. }) || !error.is_passing() => {
+                    return Err(error);
+                }
                 Err(_) => {}
             }
         }
-        let _ = match failure {
-            Some(failure) => client.nack_because(&self.id, failure),
-            None => client.enqueue(&[self.id]),
-        };
+        client.number(command, twice).map(drop)
     }
 }

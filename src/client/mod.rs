@@ -38,6 +38,7 @@ mod jobs;
 mod lease;
 mod nodes;
 mod options;
+mod peers;
 mod policy;
 mod pool;
 mod renewal;
@@ -46,6 +47,7 @@ mod schedules;
 mod seed_names;
 pub(crate) mod session;
 mod stop;
+mod successor;
 #[cfg(feature = "tls")]
 mod tls;
 mod topics;
@@ -93,7 +95,7 @@ pub struct Client {
     known: Vec<Node>,
     current: Option<Current>,
     /// The connection that [`Client::run_at`] used last.
-    direct: Option<Session>,
+    direct: Option<Current>,
 }
 
 /// The node in use.
@@ -166,29 +168,6 @@ impl Client {
             }
         }
         unreachable!("the last sending returns")
-    }
-
-    /// Sends a command that does not wait to exactly this node, once.
-    fn run_at(&mut self, node: &Address, words: &[Vec<u8>]) -> Result<Reply, Error> {
-        let mut cached = self.direct.take().filter(|session| session.address() == node);
-        cached.take_if(|session| session.was_closed_meanwhile());
-        let mut session = match cached {
-            Some(session) => session,
-            None => match open(&self.config, node.clone()) {
-                Ok(current) => current.session,
-                Err(Attempt::Denied(text)) => return Err(Error::Denied { node: node.to_string(), text }),
-                Err(Attempt::Failed(reason)) => {
-                    return Err(Error::Unreachable { tried: vec![(node.to_string(), reason)] });
-                }
-            },
-        };
-        let reply = session.ask_within(words, self.config.reply_timeout);
-        let reply = reply.map_err(|lost| self.lost(node, words, &lost))?;
-        self.direct = Some(session);
-        match reply {
-            Reply::Error(text) => Err(refusal(node.to_string(), &text)),
-            reply => Ok(reply),
-        }
     }
 
     fn lost(&self, node: &Address, words: &[Vec<u8>], lost: &Lost) -> Error {
@@ -272,13 +251,14 @@ impl Client {
     }
 
     /// The best address not visited yet: nodes that this client knows, the seeds, then nodes that other clients know.
-    /// Nodes that failed recently come last.
+    /// Load balancers come first, and nodes that failed recently last.
     fn candidate(&self, visited: &[Address], second_best: Option<&Current>) -> Option<Address> {
+        let topology = &self.config.topology;
         let in_use = second_best.map(|current| current.greeting.id.as_str());
         let known = self.known.iter().filter(|node| Some(node.id.as_str()) != in_use).map(Node::address);
-        let all = known.chain(self.config.seeds.iter().cloned()).chain(self.config.topology.members());
+        let all = known.chain(self.config.seeds.iter().cloned()).chain(topology.members());
         all.filter(|address| !visited.contains(address))
-            .min_by_key(|address| self.config.topology.has_failed(address))
+            .min_by_key(|address| (topology.has_failed(address), !topology.is_balancer(address)))
     }
 }
 
@@ -298,6 +278,13 @@ fn open(config: &Config, address: Address) -> Result<Current, Attempt> {
         ConnectError::Denied(text) | ConnectError::NoResp3(text) => Attempt::Denied(text),
     })?;
     let greeting = greet(&mut session, config)?;
+    // A refusal does no harm: the server may be old, or the user may lack the permission.
+    if let Some(name) = &config.name
+        && let Err(lost) = session.ask_within(&["CLIENT", "SETNAME", name], config.connect_timeout)
+    {
+        config.topology.record_failure(session.address());
+        return Err(Attempt::Failed(lost.to_string()));
+    }
     Ok(Current { session, greeting, greeted: Instant::now() })
 }
 

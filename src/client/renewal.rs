@@ -1,5 +1,6 @@
-//! A thread beside the worker that renews the leases of its jobs and enforces their time limit.
+//! A thread beside the worker that renews the leases of its jobs, enforces their time limit, and repeats NACKs during an outage.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -12,6 +13,8 @@ use super::{Client, Config, Error, Failure, JobId};
 const IDLE: Duration = Duration::from_secs(60);
 /// Progress reports within this time share one renewal.
 const PROGRESS_DELAY: Duration = Duration::from_millis(400);
+/// The wait before a failure is reported again during an outage.
+const REPORT_RETRY: Duration = Duration::from_millis(250);
 
 /// Keeps the leases of held jobs alive.
 pub(super) struct Renewal {
@@ -34,6 +37,8 @@ struct State {
     /// The job that is being renewed at this moment. To be given back, a job must not be: WORKING that arrives
     /// after NACK would take it out of the queue again.
     busy: Option<JobId>,
+    /// Failures that no node has confirmed, each with the time of its next NACK.
+    unreported: VecDeque<(Instant, Lease, Failure)>,
     over: bool,
     renewed: u64,
 }
@@ -114,6 +119,12 @@ impl Renewal {
         lease
     }
 
+    /// Sends a NACK until a node answers or the worker ends.
+    pub(super) fn report_later(&self, lease: Lease, failure: Failure) {
+        self.shared.lock().report_later(lease, failure);
+        self.shared.changed.notify_all();
+    }
+
     /// How many times a lease was renewed. Waits for a renewal that is under way.
     pub(super) fn renewed(&self) -> u64 {
         let idle = self.shared.changed.wait_while(self.shared.lock(), |state| state.busy.is_some());
@@ -146,7 +157,7 @@ impl Shared {
                 let leases = state.held.extract_if(.., |held| held.lease.id.is_at_least_once());
                 let leases: Vec<_> = leases.map(|held| held.lease).collect();
                 drop(state);
-                leases.iter().for_each(|lease| abandon(client, lease, running));
+                leases.into_iter().for_each(|lease| self.abandon(client, lease, running));
                 state = self.lock();
                 continue;
             }
@@ -156,9 +167,15 @@ impl Shared {
                 .filter_map(|held| Some((held.due?, &held.lease)))
                 .min_by_key(|(due, _)| *due);
             let Some(mut lease) = next.filter(|(due, _)| *due <= now).map(|(_, lease)| lease.clone()) else {
+                let report = state.unreported.front().map(|(due, ..)| *due);
+                if report.is_some_and(|due| due <= now) {
+                    state = self.report_next(client, state);
+                    continue;
+                }
                 let times = next
                     .map(|(due, _)| due)
                     .into_iter()
+                    .chain(report)
                     .chain(state.time_limit.map(|(_, deadline)| deadline));
                 let wait = times.min().map_or(IDLE, |time| time - now);
                 state = self.changed.wait_timeout(state, wait).unwrap_or_else(PoisonError::into_inner).0;
@@ -173,17 +190,37 @@ impl Shared {
             self.changed.notify_all();
         }
     }
-}
 
-/// Gives a job back after the `running` one has exceeded its time limit.
-fn abandon(client: &mut Client, lease: &Lease, running: JobId) {
-    if matches!(lease.signal.reason(), None | Some(Aborted::TimeLimit)) {
-        lease.signal.abort(Aborted::TimeLimit);
-        lease.give_back(client, (lease.id == running).then(|| Failure::from(Aborted::TimeLimit)).as_ref());
+    fn report_next<'a>(
+        &'a self,
+        client: &mut Client,
+        mut state: MutexGuard<'a, State>,
+    ) -> MutexGuard<'a, State> {
+        let Some((_, lease, failure)) = state.unreported.pop_front() else { return state };
+        drop(state);
+        if lease.report_again(client, &failure) {
+            self.lock().report_later(lease, failure);
+        }
+        self.lock()
+    }
+
+    /// Gives a job back after the `running` one has exceeded its time limit.
+    fn abandon(&self, client: &mut Client, lease: Lease, running: JobId) {
+        if matches!(lease.signal.reason(), None | Some(Aborted::TimeLimit)) {
+            lease.signal.abort(Aborted::TimeLimit);
+            let failure = Failure::from(Aborted::TimeLimit);
+            if lease.give_back(client, (lease.id == running).then_some(&failure)) {
+                self.lock().report_later(lease, failure);
+            }
+        }
     }
 }
 
 impl State {
+    fn report_later(&mut self, lease: Lease, failure: Failure) {
+        self.unreported.push_back((Instant::now() + REPORT_RETRY, lease, failure));
+    }
+
     fn remove(&mut self, id: &JobId) -> Option<Lease> {
         self.time_limit.take_if(|(running, _)| running == id);
         let at = self.held.iter().position(|held| held.lease.id == *id)?;

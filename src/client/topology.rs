@@ -1,11 +1,12 @@
 //! What the clients of one configuration know about the cluster: its members, and which of them failed recently.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::connection::Address;
-use super::nodes::Greeting;
+use super::nodes::{Greeting, Node};
+use super::peers::Peer;
 
 /// For this long, a node that failed is tried after all others.
 const PENALTY: Duration = Duration::from_secs(60);
@@ -16,15 +17,29 @@ pub(super) struct Topology(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// Best first.
-    members: Vec<Address>,
+    members: Vec<Node>,
     /// A seed and an announced address can be the same node. This maps the first to the second.
     announced: HashMap<Address, Address>,
     failures: HashMap<Address, Instant>,
+    /// The ID of the node that last answered at each address.
+    answered: HashMap<Address, String>,
+    /// Addresses at which several members have answered.
+    balancers: HashSet<Address>,
+    /// Addresses that were probed in vain for another node.
+    probed: HashSet<Address>,
 }
 
 impl State {
     fn canonical<'a>(&'a self, address: &'a Address) -> &'a Address {
         self.announced.get(address).unwrap_or(address)
+    }
+
+    fn address_of(&self, peer: &Peer) -> Option<Address> {
+        self.members.iter().find(|member| Some(&member.id) == peer.id.as_ref()).map(Node::address)
+    }
+
+    fn is_member(&self, address: &Address) -> bool {
+        self.members.iter().any(|member| member.address() == *address)
     }
 
     fn failed_at(&self, address: &Address) -> Option<Instant> {
@@ -39,13 +54,22 @@ impl Topology {
         nodes.sort_by_key(|node| node.priority);
         let mut state = self.lock();
         state.failures.remove(address);
-        if let Some(own) = nodes.iter().find(|node| node.id == greeting.id) {
+        // A lone node may know itself by an address that clients cannot use.
+        state.members =
+            nodes.iter().filter(|_| greeting.nodes.len() > 1).map(|node| (*node).clone()).collect();
+        let before = state.answered.insert(address.clone(), greeting.id.clone());
+        let was_another =
+            before.is_some_and(|id| id != greeting.id && nodes.iter().any(|node| node.id == id));
+        if was_another && !state.is_member(address) {
+            state.balancers.insert(address.clone());
+            state.announced.remove(address);
+        }
+        if let Some(own) = nodes.iter().find(|node| node.id == greeting.id)
+            && !state.balancers.contains(address)
+        {
             state.failures.remove(&own.address());
             state.announced.insert(address.clone(), own.address());
         }
-        // A lone node may know itself by an address that clients cannot use.
-        state.members =
-            nodes.iter().filter(|_| greeting.nodes.len() > 1).map(|node| node.address()).collect();
     }
 
     pub(super) fn record_failure(&self, address: &Address) {
@@ -60,20 +84,61 @@ impl Topology {
     }
 
     pub(super) fn has_failed_since(&self, address: &Address, since: Instant) -> bool {
-        self.lock().failed_at(address).is_some_and(|at| at > since)
+        let state = self.lock();
+        // The failure of one connection through a balancer says nothing about the others.
+        !state.balancers.contains(address) && state.failed_at(address).is_some_and(|at| at > since)
     }
 
     pub(super) fn members(&self) -> Vec<Address> {
-        self.lock().members.clone()
+        self.lock().members.iter().map(Node::address).collect()
     }
 
-    /// One address for each node, beginning with `first`. Nodes that failed recently come last.
-    pub(super) fn nodes_from(&self, first: &Address) -> Vec<Address> {
+    pub(super) fn is_balancer(&self, address: &Address) -> bool {
+        self.lock().balancers.contains(address)
+    }
+
+    pub(super) fn leads_to_one_node(&self, address: &Address) -> bool {
         let state = self.lock();
-        let others = state.members.iter().filter(|member| *member != state.canonical(first));
-        let mut nodes: Vec<Address> = std::iter::once(first).chain(others).cloned().collect();
+        !state.balancers.contains(address) && (state.is_member(address) || state.probed.contains(address))
+    }
+
+    /// All probes of an address are used up. Unless it is a balancer, one probe will do from now on.
+    pub(super) fn record_one_node(&self, address: &Address) {
+        self.lock().probed.insert(address.clone());
+    }
+
+    /// No route led to a node.
+    pub(super) fn record_miss(&self, peer: &Peer) {
+        let address = self.lock().address_of(peer);
+        address.inspect(|address| self.record_failure(address));
+    }
+
+    /// Where a node may be found, the most likely address first.
+    pub(super) fn routes_to(&self, peer: &Peer, seeds: &[Address]) -> Vec<Address> {
+        let state = self.lock();
+        let mut routes = vec![peer.address.clone()];
+        let seeds = seeds.iter().filter(|seed| peer.id.is_some() && !state.is_member(seed)).cloned();
+        for address in state.address_of(peer).into_iter().chain(seeds) {
+            if !routes.contains(&address) {
+                routes.push(address);
+            }
+        }
+        routes.sort_by_key(|address| !state.balancers.contains(address));
+        routes
+    }
+
+    /// All nodes, beginning with `first`. Those that failed recently come last.
+    pub(super) fn nodes_from(&self, first: &Peer) -> Vec<Peer> {
+        let state = self.lock();
+        let is_first = |member: &Node| match &first.id {
+            Some(id) => member.id == *id,
+            None => member.address() == *state.canonical(&first.address),
+        };
+        let others = state.members.iter().filter(|member| !is_first(member));
+        let others = others.map(|member| Peer { address: member.address(), id: Some(member.id.clone()) });
+        let mut nodes: Vec<Peer> = std::iter::once(first.clone()).chain(others).collect();
         drop(state);
-        nodes.sort_by_cached_key(|node| self.has_failed(node));
+        nodes.sort_by_cached_key(|node| self.has_failed(&node.address));
         nodes
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::lease::Lease;
 use super::renewal::Renewal;
+use super::successor::Successor;
 use super::{Aborted, Client, Config, Error, Failure, GetOptions, Job, JobContext, JobId, Stop};
 
 /// How long one GETJOB waits, and so how soon an idle worker notices that it is to stop. Ending the wait by closing
@@ -23,6 +24,7 @@ const SPIN_WINDOW: Duration = Duration::from_millis(500);
 /// * `Ok` acknowledges the job. `Err` gives it back with the text of the error, which SHOW tells and a dead letter keeps;
 ///   [`Failure`] can say more. A panic counts as an error. The server delays the retries of a job, and a queue whose
 ///   jobs fail is served after the others until a job succeeds.
+/// * A handler that fails after [`JobContext::check`] has returned [`Aborted::Shutdown`] uses up no attempt.
 /// * While jobs are held, WORKING renews their leases before the retry time is over. That needs a retry time of a
 ///   second or more.
 /// * Lost nodes are replaced by others, as long as it takes. Only what waiting cannot mend ends the loop: a wrong
@@ -58,6 +60,7 @@ impl Worker {
         let queues = queues.into_iter().map(|queue| queue.as_ref().to_vec()).collect();
         let first_renewal = Duration::from_millis(400);
         let grace = Duration::from_secs(30);
+        let config = config.named_after_process();
         Worker { config, queues, count: 1, first_renewal, time_limit: None, grace, stop: Stop::default() }
     }
 
@@ -126,6 +129,7 @@ impl Worker {
             client: Client::new(self.config.clone()),
             renewal: Renewal::start(self.config.clone(), self.first_renewal)?,
             unacknowledged: VecDeque::new(),
+            has_tokens: true,
             failing: Vec::new(),
             recent_failures: HashSet::new(),
             recent_since: Instant::now(),
@@ -150,8 +154,10 @@ struct Run<'a> {
     worker: &'a Worker,
     client: Client,
     renewal: Renewal,
-    /// Jobs that are done and their results, until a node has accepted the acknowledgement.
-    unacknowledged: VecDeque<(JobId, Option<Vec<u8>>)>,
+    /// Jobs that are done, until a node has accepted the acknowledgement.
+    unacknowledged: VecDeque<Done>,
+    /// False once a server has refused WITHTOKEN.
+    has_tokens: bool,
     /// Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others.
     failing: Vec<Vec<u8>>,
     /// The jobs that failed since `recent_since`.
@@ -161,14 +167,29 @@ struct Run<'a> {
     report: Report,
 }
 
+struct Done {
+    id: JobId,
+    result: Option<Vec<u8>>,
+    /// With the lease, for giving the job back if its successor is refused.
+    successor: Option<(Successor, Option<Lease>)>,
+}
+
 impl Run<'_> {
     fn fetch(&mut self) -> Result<Vec<Job>, Error> {
         let mut queues: Vec<_> = self.worker.queues.iter().collect();
         queues.sort_by_key(|queue| self.failing.contains(queue));
-        let jobs = self.client.get_jobs(&queues, GetOptions::new().count(self.worker.count).timeout(WAIT))?;
+        let options = GetOptions::new().count(self.worker.count).timeout(WAIT);
+        let jobs =
+            match self.client.get_jobs(&queues, if self.has_tokens { options.tokens() } else { options }) {
+                Err(error) if self.has_tokens && error.code() == Some("ERR") => {
+                    self.has_tokens = false;
+                    self.client.get_jobs(&queues, options)
+                }
+                outcome => outcome,
+            }?;
         self.pause = PAUSE_MIN;
         if let Some(current) = &self.client.current {
-            self.renewal.hold(jobs.iter().map(|job| Lease::new(job.id, current.session.address().clone())));
+            self.renewal.hold(jobs.iter().map(|job| Lease::new(job, current.peer())));
         }
         Ok(jobs)
     }
@@ -192,17 +213,20 @@ impl Run<'_> {
         };
         let mut context = JobContext::new(signal, self.renewal.reporter(job.id), stop.clone(), *grace);
         match catch_unwind(AssertUnwindSafe(|| work(job, &mut context).map_err(Into::into))) {
-            Ok(Ok(())) => self.done(job.id, context.into_result()),
+            Ok(Ok(())) => self.done(job.id, context),
+            Ok(Err(failure)) if context.was_interrupted() => self.failed(job, &failure.interrupted()),
             Ok(Err(failure)) => self.failed(job, &failure),
             Err(payload) => self.failed(job, &Failure::from(describe_panic(&*payload))),
         }
     }
 
-    fn done(&mut self, id: JobId, result: Option<Vec<u8>>) {
+    fn done(&mut self, id: JobId, context: JobContext) {
+        let (result, successor) = context.into_outcome();
+        let successor = successor.map(|successor| (successor, self.renewal.release(&id)));
         self.renewal.forget(&id);
         self.failing.clear();
         self.report.done += 1;
-        self.unacknowledged.push_back((id, result));
+        self.unacknowledged.push_back(Done { id, result, successor });
         if self.acknowledge().is_err() {
             self.back_off();
         }
@@ -225,16 +249,31 @@ impl Run<'_> {
     }
 
     fn give_back(&mut self, id: &JobId, failure: Option<&Failure>) {
-        let Some(lease) = self.renewal.release(id) else { return };
+        if let Some(lease) = self.renewal.release(id) {
+            self.return_lease(lease, failure);
+        }
+    }
+
+    fn return_lease(&mut self, lease: Lease, failure: Option<&Failure>) {
         // After a lost lease, this would queue a job that another worker is running.
         let is_ours = matches!(lease.signal.reason(), None | Some(Aborted::TimeLimit));
-        if is_ours || failure.is_some_and(|failure| failure.for_good) {
-            lease.give_back(&mut self.client, failure);
+        if (is_ours || failure.is_some_and(|failure| failure.for_good))
+            && lease.give_back(&mut self.client, failure)
+            && let Some(failure) = failure
+        {
+            self.renewal.report_later(lease, failure.clone());
         }
     }
 
     fn acknowledge(&mut self) -> Result<(), Error> {
-        while let Some((id, result)) = self.unacknowledged.front() {
+        while let Some(Done { id, result, successor }) = self.unacknowledged.front() {
+            if let Some((successor, lease)) = successor {
+                let lease = lease.clone();
+                let outcome = self.client.ack_then(id, result.as_deref(), successor);
+                outcome.map(drop).or_else(|error| self.chain_failed(lease, error))?;
+                self.unacknowledged.pop_front();
+                continue;
+            }
             match result.as_ref().map(|result| self.client.ack_with_result(id, result)) {
                 Some(Ok(_)) => {}
                 // A result that the server cannot store must not make the job run again.
@@ -242,6 +281,19 @@ impl Run<'_> {
                 Some(Err(error)) => return Err(error),
             }
             self.unacknowledged.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Acknowledging alone would break the chain, so a job whose successor is refused has failed.
+    fn chain_failed(&mut self, lease: Option<Lease>, error: Error) -> Result<(), Error> {
+        if !matches!(error, Error::Refused { .. }) || matches!(error.code(), Some("LEAVING" | "LOADING")) {
+            return Err(error);
+        }
+        self.report.done -= 1;
+        self.report.failed += 1;
+        if let Some(lease) = lease {
+            self.return_lease(lease, Some(&Failure::from(error)));
         }
         Ok(())
     }

@@ -17,21 +17,21 @@ use crate::tools::wait_until;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn worker(server: &Server) -> Worker {
+pub fn worker(server: &Server) -> Worker {
     Worker::new(config(&[server]), ["q"]).first_renewal(Duration::from_millis(10))
 }
 
-struct Running(Stop, JoinHandle<Result<Report, Error>>);
+pub struct Running(Stop, JoinHandle<Result<Report, Error>>);
 
 impl Running {
-    fn start(
+    pub fn start(
         worker: Worker,
         work: impl FnMut(&Job, &mut JobContext) -> Result<(), Failure> + Send + 'static,
     ) -> Running {
         Running(worker.stop_handle(), std::thread::spawn(move || worker.run_with(work)))
     }
 
-    fn stop(self) -> Report {
+    pub fn stop(self) -> Report {
         self.0.stop();
         self.1.join().expect("no panic").expect("a node runs")
     }
@@ -51,7 +51,7 @@ fn reason_after(worker: Worker, mut provoke: impl FnMut(&Job, &Stop)) -> Aborted
     reason.expect("the signal came")
 }
 
-fn number(client: &mut Client, id: &JobId, field: &str) -> Option<i64> {
+pub fn number(client: &mut Client, id: &JobId, field: &str) -> Option<i64> {
     client.show(id).expect("SHOW")?.number(field)
 }
 

@@ -32,6 +32,7 @@ mod cli_cluster;
 mod cli_live;
 mod cli_trouble;
 mod client;
+mod client_deployments;
 mod client_methods;
 mod client_tls;
 mod client_worker;

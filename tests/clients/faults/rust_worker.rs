@@ -3,6 +3,8 @@
 use std::env;
 use std::error::Error;
 use std::io::{Write as _, stdin};
+use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -15,7 +17,22 @@ fn main() -> Result<(), Box<dyn Error>> {
     if let Ok(authority) = env::var("FAULTS_CA") {
         config = config.authorities(authority).certificate(env::var("FAULTS_CERT")?, env::var("FAULTS_KEY")?);
     }
-    if env::var("FAULTS_ROLE")? == "add" { produce(config) } else { work(&config) }
+    match &*env::var("FAULTS_ROLE")? {
+        "add" => produce(config),
+        "serve" => serve(&config),
+        _ => work(&config),
+    }
+}
+
+/// The worker installs no signal handler, so the application's own one stops it and ends the server with the process.
+fn serve(config: &Config) -> Result<(), Box<dyn Error>> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().flatten() {
+            let _ = socket.write_all(b"HTTP/1.0 204 No Content\r\n\r\n");
+        }
+    });
+    work(config)
 }
 
 fn produce(config: Config) -> Result<(), Box<dyn Error>> {
@@ -50,6 +67,12 @@ fn handle(job: &Job, context: &mut JobContext) -> Result<(), Failure> {
     match action {
         "ok" => {}
         "sleep" => std::thread::sleep(Duration::from_secs(2)),
+        "hold" => {
+            let file = Path::new(&env::var("FAULTS_DIR")?).join(name);
+            while !file.exists() {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
         "exit" => panic!("this job always panics"),
         "big" => assert!(!context.set_result(vec![b'x'; 70_000])),
         "fork" => {

@@ -18,8 +18,8 @@ WORKERS = {
     "rust": [TARGET / "debug/examples/faults-worker"],
 }
 
-# Celery's worker is always a program of its own. The Rust program has neither the action `hold` nor the role `serve`.
-NOT_RUN = {("celery", "embedded"), ("rust", "embedded"), ("rust", "outage")}
+# Celery's worker is always a program of its own.
+NOT_RUN = {("celery", "embedded")}
 
 # Celery's pool processes exit on SIGTERM with any broker, so their task must go to the next worker.
 REQUEUE_ON_GROUP_SIGNAL = {"celery"}

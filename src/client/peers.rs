@@ -1,0 +1,89 @@
+//! Commands for one particular node, which may be reachable only through a load balancer.
+
+use std::time::Instant;
+
+use super::connection::Address;
+use super::{Attempt, Client, Config, Current, Error, Reply, open, refusal};
+
+/// Connections to a load balancer for each node of the cluster, to find one node. A random choice misses once in 3,000.
+const PROBES_PER_NODE: usize = 8;
+
+/// A node, and an address at which it was found or that it announces.
+#[derive(Clone, Debug)]
+pub(super) struct Peer {
+    pub(super) address: Address,
+    /// `None` outside a cluster.
+    pub(super) id: Option<String>,
+}
+
+impl Current {
+    pub(super) fn peer(&self) -> Peer {
+        let id = (self.greeting.nodes.len() > 1).then(|| self.greeting.id.clone());
+        Peer { address: self.session.address().clone(), id }
+    }
+
+    pub(super) fn is(&self, peer: &Peer) -> bool {
+        peer.id.as_ref().map_or(*self.session.address() == peer.address, |id| *id == self.greeting.id)
+    }
+}
+
+impl Client {
+    /// Sends a command that does not wait to exactly this node, once.
+    pub(super) fn run_at(&mut self, node: &Peer, words: &[Vec<u8>]) -> Result<Reply, Error> {
+        let mut cached = self.direct.take().filter(|direct| direct.is(node));
+        cached.take_if(|direct| direct.session.was_closed_meanwhile());
+        let mut direct = cached.map_or_else(|| reach(&self.config, node), Ok)?;
+        let address = direct.session.address().clone();
+        let reply = direct.session.ask_within(words, self.config.reply_timeout);
+        let reply = reply.map_err(|lost| self.lost(&address, words, &lost))?;
+        self.direct = Some(direct);
+        match reply {
+            Reply::Error(text) => Err(refusal(address.to_string(), &text)),
+            reply => Ok(reply),
+        }
+    }
+}
+
+fn reach(config: &Config, node: &Peer) -> Result<Current, Error> {
+    let mut tried = Vec::new();
+    for address in config.topology.routes_to(node, &config.seeds) {
+        // Another address of a node that has just failed would cost the same time again.
+        if address != node.address
+            && !config.topology.is_balancer(&address)
+            && config.topology.has_failed(&address)
+        {
+            continue;
+        }
+        match probe(config, &address, node) {
+            Ok(current) => return Ok(current),
+            Err(Attempt::Denied(text)) => return Err(Error::Denied { node: address.to_string(), text }),
+            Err(Attempt::Failed(reason)) => tried.push((address.to_string(), reason)),
+        }
+    }
+    config.topology.record_miss(node);
+    Err(Error::Unreachable { tried })
+}
+
+/// Connects to an address until `node` answers.
+fn probe(config: &Config, address: &Address, node: &Peer) -> Result<Current, Attempt> {
+    let (topology, start) = (&config.topology, Instant::now());
+    let probes = if topology.leads_to_one_node(address) {
+        1
+    } else {
+        PROBES_PER_NODE * topology.members().len().max(1)
+    };
+    let mut reason = "another node answers".to_owned();
+    for _ in 0..probes {
+        match open(config, address.clone()) {
+            Ok(current) if current.is(node) => return Ok(current),
+            Ok(_) => {}
+            Err(Attempt::Failed(why)) if topology.is_balancer(address) => reason = why,
+            Err(attempt) => return Err(attempt),
+        }
+        if start.elapsed() >= config.connect_timeout {
+            return Err(Attempt::Failed(reason));
+        }
+    }
+    topology.record_one_node(address);
+    Err(Attempt::Failed(reason))
+}
