@@ -38,6 +38,9 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
       for (const queue of ['one', 'all']) await disque.nack(await disque.add(queue, String(index)), { dead: true });
       await eventually(async () => (await disque.length('one.dead')) && disque.length('all.dead'), 'they are dead');
     }
+    // A dead letter is queued before its replicas are made.
+    const first = client(t, nodes[0].address);
+    await eventually(async () => (await first.command('JSCAN', 'BUSYLOOP', 'QUEUE', 'all.dead'))[1].length === 3, 'the first node has all');
     for (const [queue, reachable] of [['one', nodes], ['all', nodes.slice(0, 1)]]) {
       const letters = await client(t, await balancer(t, reachable)).deadLetters(queue);
       assert.deepEqual(letters.map(({ body }) => String(body)).sort(), ['0', '1', '2']);
