@@ -33,6 +33,7 @@ mod cli_live;
 mod cli_prompt;
 mod cli_trouble;
 mod client;
+mod client_deployments;
 mod client_methods;
 mod client_tls;
 mod client_worker;

@@ -1,19 +1,25 @@
 // The client: jobs as calls.
 
-import { StringDecoder } from 'node:string_decoder';
+'use strict';
 
-import { Cluster } from './cluster.js';
-import { listDeadLetters } from './dead-letters.js';
-import { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } from './errors.js';
-import { acknowledge, isGrouped, isOutdated } from './fencing.js';
-import { given } from './options.js';
-import { end, fields, isUnknownForm, schedule } from './replies.js';
-import { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, textOrBytes } from './words.js';
+const { StringDecoder } = require('node:string_decoder');
+
+const { Cluster } = require('./cluster.js');
+const { listDeadLetters } = require('./dead-letters.js');
+const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
+const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
+const { exactJson } = require('./json.js');
+const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
+const { end, fields, isUnknownForm, schedule } = require('./replies.js');
+const { Task } = require('./task.js');
+const { TRACE, Then } = require('./then.js');
+const { tracing } = require('./tracing.js');
+const { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, queueName, textOrBytes } = require('./words.js');
 
 // Keys of what the worker shares with the client. They are not exported from the package.
-export const CLUSTER = Symbol('cluster');
-export const STATE = Symbol('state');
-export const ROUTE = Symbol('route');
+const CLUSTER = Symbol('cluster');
+const STATE = Symbol('state');
+const ROUTE = Symbol('route');
 
 /** Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes. */
 const LONGEST_WAIT = 30_000;
@@ -22,7 +28,7 @@ const LONGEST_WAITJOB = 86_400_000;
 /** The limit of WORKING PROGRESS. */
 const MAX_PROGRESS_BYTES = 1024;
 
-export class Job {
+class Job {
   #disque;
   #state;
 
@@ -109,13 +115,13 @@ export class Job {
   }
 }
 
-export class Disque {
+class Disque {
   #cluster;
   /** Options that the servers turned out not to know. */
   #lacking = new Set();
 
   constructor(nodes, options) {
-    this.#cluster = new Cluster(nodes ?? 'localhost:7711', given(options));
+    this.#cluster = new Cluster(nodes ?? 'localhost:7711', checked(options, CLIENT_OPTIONS));
   }
 
   get [CLUSTER]() {
@@ -132,12 +138,15 @@ export class Disque {
   }
 
   async add(queue, body, options) {
-    options = given(options);
-    const { timeout = 5000, key } = options;
+    options = checked(options, ADD_OPTIONS);
+    const { timeout = 5000, key, attributes } = options;
     // The second one with a key finds the first.
     const sending = { lane: 'pipeline', patience: timeout, repeatable: key !== undefined };
-    const words = ['ADDJOB', queue, encodeBody(body), timeout, ...jobOptions(options)];
-    const extras = attributeOptions(options);
+    const words = ['ADDJOB', queueName(queue), encodeBody(body), timeout, ...jobOptions(options)];
+    return tracing.tracer.send({ queue, attributes }, (attributes) => this.#add(words, attributeOptions({ attributes }), sending));
+  }
+
+  async #add(words, extras, sending) {
     if (extras.length > 0 && !this.#lacking.has('ATTR')) {
       try {
         return String(await this.#send([...words, ...extras], sending));
@@ -153,13 +162,19 @@ export class Disque {
   }
 
   async addMany(queue, bodies, options) {
-    options = given(options);
+    options = checked(options, ADD_OPTIONS);
     if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
     const encoded = [...bodies].map(encodeBody);
     if (encoded.length === 0) return [];
-    const { timeout = 5000 } = options;
-    const words = ['ADDJOBS', queue, timeout, ...jobOptions(options), ...attributeOptions(options), 'BODIES', ...encoded];
-    return (await this.#send(words, { lane: 'pipeline', patience: timeout })).map(String);
+    const { timeout = 5000, attributes } = options;
+    return tracing.tracer.send({ queue, attributes, count: encoded.length }, async (attributes) => {
+      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...attributeOptions({ attributes }), 'BODIES', ...encoded];
+      return (await this.#send(words, { lane: 'pipeline', patience: timeout })).map(String);
+    });
+  }
+
+  task(queue, options) {
+    return new Task(this, queue, options);
   }
 
   async prepared(queue, body, transaction, all) {
@@ -186,8 +201,8 @@ export class Disque {
   }
 
   async fetch(queues, options) {
-    const { count = 1, timeout = 5000, lease, signal } = given(options);
-    const names = [queues].flat();
+    const { count = 1, timeout = 5000, lease, signal } = checked(options, ['count', 'timeout', 'lease', 'signal']);
+    const names = [queues].flat().map(queueName);
     if (names.length === 0) throw new TypeError('name at least one queue');
     const until = performance.now() + timeout;
     for (;;) {
@@ -213,7 +228,7 @@ export class Disque {
   }
 
   async *jobs(queues, options) {
-    const { signal } = given(options);
+    const { signal } = checked(options, ['signal']);
     while (!signal?.aborted) {
       let jobs;
       try {
@@ -235,13 +250,27 @@ export class Disque {
   }
 
   async complete(id, result, options) {
+    const { token, [ROUTE]: route } = checked(options, ['token']);
+    return Number(await this.#send(['ACKJOB', id, ...fence(token), ...resultOption(result)], { repeatable: true, ...route }));
+  }
+
+  async chain(id, successor, options) {
+    refuseUnknown(options, ['token']);
+    if (!(successor instanceof Then)) throw new TypeError('a successor must be made with new Then(queue, body) or task.successor(data)');
     const { token, [ROUTE]: route } = given(options);
-    const words = ['ACKJOB', id, ...fence(token), ...(result === undefined || result === null ? [] : ['RESULT', textOrBytes(result) ?? result])];
-    return Number(await this.#send(words, { repeatable: true, ...route }));
+    const { queue, body, result, [TRACE]: parent } = successor;
+    const adding = given(successor.options);
+    const { timeout = 5000, attributes } = adding;
+    return tracing.tracer.send({ queue, attributes, parent }, async (attributes) => {
+      const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...attributeOptions({ attributes })];
+      const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
+      // The server adds one successor however often this is sent.
+      return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
+    });
   }
 
   async wait(ids, options) {
-    const { timeout = 30_000, signal } = given(options);
+    const { timeout = 30_000, signal } = checked(options, ['timeout', 'signal']);
     const names = [ids].flat().map(String);
     const until = performance.now() + timeout;
     const ends = new Map();
@@ -255,7 +284,7 @@ export class Disque {
   }
 
   async call(queue, body, all) {
-    const { timeout = 30_000, signal, ...options } = given(all);
+    const { timeout = 30_000, signal, json, ...options } = given(all);
     signal?.throwIfAborted();
     // Nobody waits for the result longer than this.
     const { keep = timeout + 60_000 } = options;
@@ -264,7 +293,7 @@ export class Disque {
     // Without KEEP, a job that succeeded is unknown too.
     const hasFailed = state === 'done' ? !['acknowledged', 'distributed'].includes(reason) : state === 'unknown' && keep > 0;
     if (hasFailed) throw new JobFailed(id, reason ?? state);
-    return result;
+    return json && result ? JSON.parse(result) : result;
   }
 
   cancel(...ids) {
@@ -272,15 +301,18 @@ export class Disque {
   }
 
   async nack(ids, all) {
-    const { delay, reason, dead = false, token, [ROUTE]: route } = given(all);
+    const { delay, reason, dead = false, count: counts = true, token, [ROUTE]: route } = checked(all, ['delay', 'reason', 'dead', 'count', 'token']);
     const names = [ids].flat();
     const options = fence(token);
     if (delay !== undefined) options.push('DELAY', duration(delay));
     if (dead) options.push('DEAD');
     if (reason !== undefined) options.push('REASON', reason);
-    if (options.length > 0 && !this.#lacking.has('NACK')) {
+    // The lack of NOCOUNT is not remembered, since the nodes may be upgraded.
+    const forms = counts === false && !dead ? [[...options, 'NOCOUNT']] : [];
+    if (options.length > 0 && !this.#lacking.has('NACK')) forms.push(options);
+    for (const form of forms) {
       try {
-        return Number(await this.#send(['NACK', ...names, ...options], route));
+        return Number(await this.#send(['NACK', ...names, ...form], route));
       } catch (error) {
         // Servers without these options take their words for IDs.
         if (!isSyntaxError(error) && error.code !== 'BADID') throw error;
@@ -293,7 +325,7 @@ export class Disque {
   }
 
   async working(id, options) {
-    const { lease, progress, token, [ROUTE]: route } = given(options);
+    const { lease, progress, token, [ROUTE]: route } = checked(options, ['lease', 'progress', 'token']);
     const words = ['WORKING', id, ...fence(token)];
     if (lease !== undefined) words.push('FOR', duration(lease));
     if (progress !== undefined) words.push('PROGRESS', String(progress));
@@ -323,12 +355,12 @@ export class Disque {
   }
 
   async setSchedule(name, all) {
-    const { cron, every, tz, missed, queue, ...options } = given(all);
+    const { cron, every, tz, missed, queue, ...options } = checked(all, [...ADD_OPTIONS, 'cron', 'every', 'tz', 'missed', 'queue', 'body']);
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
     if (queue === undefined) throw new TypeError('a schedule needs a queue');
     const words = ['CRON', 'SET', name, ...(cron === undefined ? ['EVERY', duration(every)] : [cron])];
     if (tz !== undefined) words.push('TZ', tz);
-    words.push('QUEUE', queue, 'BODY', encodeBody(all.body));
+    words.push('QUEUE', queueName(queue), 'BODY', encodeBody(all.body));
     if (missed !== undefined) words.push('MISSED', missed);
     await this.#administer(...words, ...jobOptions(options), ...attributeOptions(options));
   }
@@ -373,7 +405,7 @@ export class Disque {
   }
 
   async bind(topic, queue, options) {
-    const { where } = given(options);
+    const { where } = checked(options, ['where']);
     await this.#administer('QBIND', topic, queue, ...(where ? ['WHERE', where] : []));
   }
 
@@ -387,14 +419,14 @@ export class Disque {
   }
 
   async deadLetters(queue, options) {
-    const { count = 100 } = given(options);
+    const { count = 100 } = checked(options, ['count']);
     if (!Number.isInteger(count) || count < 1) throw new TypeError(`count must be a positive integer, not ${count}`);
     const { deadQueue } = await this.policy(queue);
     return listDeadLetters(this.#cluster, queue, deadQueue === 'default' ? `${queue}.dead` : deadQueue, count);
   }
 
   redrive(queue, options) {
-    const { find } = given(options);
+    const { find } = checked(options, ['find']);
     const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
     return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
   }
@@ -417,6 +449,15 @@ function fence(token) {
   return token ? ['TOKEN', token] : [];
 }
 
+/** An object that has no text of its own becomes JSON, instead of "[object Object]". */
+function resultOption(result) {
+  if (result === undefined || result === null) return [];
+  const isOpaque = textOrBytes(result) === undefined && typeof result === 'object' && (!result.toString || /\[object \w+\]/.test(String(result)));
+  return ['RESULT', isOpaque ? exactJson(result) : (textOrBytes(result) ?? result)];
+}
+
 function isSyntaxError(error) {
   return error instanceof DisqueError && /syntax error/i.test(error.message);
 }
+
+module.exports = { CLUSTER, STATE, ROUTE, Job, Disque };

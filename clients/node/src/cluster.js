@@ -1,13 +1,16 @@
 // Node discovery, failover, and the rules for sending a command again.
 
-import { ConnectionFailed } from './connection.js';
-import { Refused, ReplyLost, Unreachable } from './errors.js';
-import { addresses } from './nodes.js';
-import { given } from './options.js';
-import { Pool } from './pool.js';
-import { RawCommands } from './raw-commands.js';
-import { Semaphore, abortable, sleep } from './timing.js';
-import { validateTls } from './tls.js';
+'use strict';
+
+const { ConnectionFailed } = require('./connection.js');
+const { Refused, ReplyLost, Unreachable } = require('./errors.js');
+const { Gateways } = require('./gateways.js');
+const { addresses } = require('./nodes.js');
+const { given } = require('./options.js');
+const { Pool } = require('./pool.js');
+const { RawCommands } = require('./raw-commands.js');
+const { Semaphore, abortable, sleep } = require('./timing.js');
+const { validateTls } = require('./tls.js');
 
 /**
  * @typedef {import('./connection.js').Address} Address
@@ -36,18 +39,18 @@ const nameOf = ({ host, port }) => `${host}:${port}`;
 const keysOf = (address) => [nameOf(address), ...(address.id ? [address.id] : [])];
 
 /** @param {unknown} error */
-export const isAuthenticationError = (error) => error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
+const isAuthenticationError = (error) => error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
 
 /**
  * @param {string} name
  * @param {number} value
  */
-export function positive(name, value) {
+function positive(name, value) {
   if (!(value > 0)) throw new TypeError(`${name} must be a positive number, not ${value}`);
   return value;
 }
 
-export class Cluster {
+class Cluster {
   /** @type {Address[]} */
   #seeds;
   /** @type {Address[]} The members according to the last HELLO, best first. */
@@ -61,7 +64,11 @@ export class Cluster {
   #checkedAt = -Infinity;
   /** @type {Promise<Pool> | undefined} All callers share one search. */
   #choosing;
+  /** @type {import('./connection.js').Settings} */
   #settings;
+  #gateways = new Gateways();
+  /** @type {Map<string, Promise<Pool>>} Concurrent commands to one node share a search. */
+  #reaching = new Map();
   #rounds;
   #refresh;
   #blocking;
@@ -87,6 +94,15 @@ export class Cluster {
 
   get replyTimeout() {
     return this.#settings.replyTimeout;
+  }
+
+  get isProxied() {
+    return this.#gateways.isProxied;
+  }
+
+  /** Names the connections that are opened from now on. @param {string} name */
+  setName(name) {
+    this.#settings.name = name;
   }
 
   /**
@@ -171,7 +187,7 @@ export class Cluster {
   async sendTo(node, words, signal) {
     this.#active++;
     try {
-      const pool = await this.#connect(node);
+      const pool = await this.#reach(node);
       signal?.throwIfAborted();
       return await pool.ask(words).finally(() => pool.failure && this.#suspect(pool));
     } catch (error) {
@@ -205,6 +221,11 @@ export class Cluster {
     if (this.#active > 0) return;
     for (const pool of this.#pools.values()) pool.close();
     this.#pools.clear();
+  }
+
+  /** Keeps connections open again after `close`. */
+  reopen() {
+    this.#isClosed = false;
   }
 
   #leave() {
@@ -254,11 +275,54 @@ export class Cluster {
   }
 
   /** @param {Address} node */
+  #open(node) {
+    return new Pool(node, this.#settings, (ticking) => this.#maintain(ticking));
+  }
+
+  /** Like `#connect`, but a member may also be reached through a seed. Only the pool's control lane is then sure to be at it. @param {Address} node */
+  #reach(node) {
+    const name = nameOf(node);
+    const isMember = (/** @type {Address} */ address) => this.#members.some((member) => nameOf(member) === nameOf(address));
+    const seeds = this.#seeds.filter((seed) => !isMember(seed) && (this.isProxied || !this.#hasFailed(seed)));
+    if (seeds.length === 0 || !isMember(node)) return this.#connect(node);
+    const reaching = this.#reaching.get(name) ?? this.#connectAnyWay(node, seeds).finally(() => this.#reaching.delete(name));
+    this.#reaching.set(name, reaching);
+    return reaching;
+  }
+
+  /**
+   * @param {Address} node
+   * @param {Address[]} seeds
+   */
+  async #connectAnyWay(node, seeds) {
+    const throughSeeds = async () => {
+      const cluster = { seeds, size: this.#members.length, timeout: this.replyTimeout };
+      const pool = await this.#gateways.find(node, cluster, (address) => this.#open(address));
+      if (!pool) return undefined;
+      const other = this.#pools.get(nameOf(node));
+      if (other && !other.failure) pool.close();
+      else this.#pools.set(nameOf(node), pool);
+      return this.#connect(node);
+    };
+    const known = this.#pools.get(nameOf(node));
+    const searchesFirst = this.isProxied && (!known || known.failure !== undefined);
+    let pool = searchesFirst ? await throughSeeds() : undefined;
+    try {
+      pool ??= await this.#connect(node);
+    } catch (error) {
+      pool = !searchesFirst && error instanceof ConnectionFailed ? await throughSeeds() : undefined;
+      if (!pool) throw error;
+    }
+    this.#gateways.isProxied = pool.address.via !== undefined;
+    return pool;
+  }
+
+  /** @param {Address} node */
   async #connect(node) {
     let pool = this.#pools.get(nameOf(node));
     try {
       if (!pool || pool.failure) {
-        pool = new Pool(node, this.#settings, (ticking) => this.#maintain(ticking));
+        pool = this.#open(node);
         this.#pools.set(nameOf(node), pool);
       }
       await pool.greeting;
@@ -306,7 +370,7 @@ export class Cluster {
     let fallback;
     while (this.#active > 0) {
       const candidates = [...(this.#current ? [this.#current.address] : []), ...this.#members, ...this.#seeds];
-      const node = this.#healthyFirst(candidates).find((candidate) => !visited.has(nameOf(candidate)));
+      const node = [...(this.isProxied ? this.#seeds : []), ...this.#healthyFirst(candidates)].find((candidate) => !visited.has(nameOf(candidate)));
       if (!node) break;
       visited.add(nameOf(node));
       const open = this.#pools.get(nameOf(node));
@@ -334,7 +398,7 @@ export class Cluster {
     if (!Array.isArray(reply) || reply.length < 2) return { priority: 1, isBest: true };
     node.id = String(reply[1]);
     const listed = reply.slice(2).map(([id, host, port, priority]) => {
-      return { ...node, id: String(id), host: String(host), port: Number(port), priority: Number(priority) };
+      return { ...node, via: undefined, id: String(id), host: String(host), port: Number(port), priority: Number(priority) };
     });
     const priority = listed.find(({ id }) => id === node.id)?.priority ?? 1;
     const members = listed.filter(({ host }) => host).sort((a, b) => a.priority - b.priority);
@@ -354,3 +418,5 @@ function publicError(error, node, command) {
   const hint = command === 'ADDJOB' ? 'the job may have been added or not' : 'it may have been done or not';
   return new ReplyLost(`the connection to ${nameOf(node)} was lost during ${command}: ${error.message}; ${hint}`);
 }
+
+module.exports = { isAuthenticationError, positive, Cluster };

@@ -1,12 +1,15 @@
 // One pipelined connection, with a deadline for the handshake and for each reply.
 
-import { ErrorReply, RESP_TYPES, createClient } from '@redis/client';
+'use strict';
 
-import { Refused } from './errors.js';
-import { tlsOptions } from './tls.js';
+const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
+
+const { Refused } = require('./errors.js');
+const { tlsOptions } = require('./tls.js');
 
 /**
- * @typedef {{ host: string, port: number, username?: string, password?: string, tls: boolean, id?: string }} Address
+ * @typedef {{ host: string, port: number, username?: string, password?: string, tls: boolean, id?: string, via?: Address }} Address
+ *   `via` is the seed through which the node is reached, if not at its own host and port.
  * @typedef {string | number | Uint8Array} Word
  * @typedef {object} Settings
  * @property {number} connectTimeout
@@ -14,6 +17,7 @@ import { tlsOptions } from './tls.js';
  * @property {number} poolSize
  * @property {import('./tls.js').TlsOptions} tls
  * @property {string[]} seedHosts
+ * @property {string} [name] For CLIENT SETNAME.
  */
 
 // Version 6 of the library has a default timeout of its own, which would fail commands deep in a pipeline.
@@ -23,7 +27,7 @@ const COMMAND_OPTIONS = { typeMapping: { [RESP_TYPES.BLOB_STRING]: Buffer }, tim
 let template;
 
 /** The connection could not be opened, was closed, or timed out. */
-export class ConnectionFailed extends Error {
+class ConnectionFailed extends Error {
   /**
    * @param {string} message
    * @param {{ timedOut?: boolean, sent?: boolean }} [details] `sent`: the command may have reached the server.
@@ -45,7 +49,7 @@ function encode(word) {
   return Buffer.isBuffer(word) ? word : Buffer.from(word.buffer, word.byteOffset, word.byteLength);
 }
 
-export class Connection {
+class Connection {
   /** Commands that wait for the handshake or for their reply. */
   load = 0;
   /** Milliseconds since the last reply, or since the first command after an idle period. */
@@ -65,7 +69,8 @@ export class Connection {
    * @param {Address} address
    * @param {Settings} settings
    */
-  constructor({ host, port, username, password, tls }, settings) {
+  constructor(address, settings) {
+    const { host, port, username, password, tls } = address.via ?? address;
     const { connectTimeout } = settings;
     const encryption = tls ? { ...tlsOptions(host, settings.tls, settings.seedHosts), tls } : {};
     // The library must not reconnect or queue commands, or it could send one twice.
@@ -74,15 +79,22 @@ export class Connection {
     this.#client = template.duplicate(/** @type {any} */ ({ username, password, socket }));
     // During the handshake the same error also rejects connect().
     this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
-    this.greeting = this.#handshake(connectTimeout);
+    this.greeting = this.#handshake(connectTimeout, settings.name);
     this.greeting.catch(() => {});
   }
 
-  /** @param {number} timeout */
-  async #handshake(timeout) {
+  /**
+   * @param {number} timeout
+   * @param {string} [name]
+   */
+  async #handshake(timeout, name) {
     this.load++;
     try {
-      const hello = this.#client.connect().then(() => this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS));
+      const hello = this.#client.connect().then(() => {
+        // A refusal of the name does no harm.
+        if (name) this.#client.sendCommand(['CLIENT', 'SETNAME', name], COMMAND_OPTIONS).catch(() => {});
+        return this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS);
+      });
       const reply = await this.#track(hello, timeout);
       this.#isReady = true;
       return reply;
@@ -161,3 +173,5 @@ export class Connection {
     if (!this.#isReady) this.#connecting.abort();
   }
 }
+
+module.exports = { ConnectionFailed, Connection };

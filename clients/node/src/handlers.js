@@ -1,5 +1,7 @@
 // Calling a generator function does not run its body, so a job handled by one must not be acknowledged.
 
+'use strict';
+
 const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
 
 /**
@@ -9,10 +11,12 @@ const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
  * @param {T} value A handler, a hook, or the return value of either.
  * @returns {T}
  */
-export function refuseGenerator(value) {
+function refuseGenerator(value) {
   // Unlike util.types.isGeneratorFunction, the tag also identifies bound functions.
   if (GENERATOR_TAG.test(Object.prototype.toString.call(value))) {
     throw new TypeError('a handler or hook must not be or return a generator, because its body would never run');
   }
   return value;
 }
+
+module.exports = { refuseGenerator };

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
+from . import _tracing
 from ._core import AddOptions, Core, duration, milliseconds, option_words, plain
 from ._nodes import Address
 from ._protocol import Call, Word, to_fields, to_text
@@ -26,15 +27,17 @@ def add_many(
         raise TypeError("bodies must be a list of bodies, not one body")
     if not (bodies := list(bodies)):
         return []
-    words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
-    return [to_text(id) for id in (yield from core.command(words, patience=timeout))]
+    with _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies)) as sending:
+        options = {**options, "attributes": sending.attributes}
+        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
+        return [to_text(id) for id in (yield from core.command(words, patience=timeout))]
 
 
 def prepare(core: Core, queue: str, body: str | bytes, check_after: float, options: AddOptions) -> Call[str]:
     # A rollback would cancel the earlier job with the same key, and a commit queues the job at once.
-    for name in ("key", "delay"):
+    for name in ("key", "delay", "at"):
         if options.get(name) is not None:
-            raise ValueError(f"a prepared job cannot have a {name}")
+            raise ValueError(f"a prepared job cannot have the option {name}")
     return (yield from core.add(queue, body, 5.0, options, ["PREPARED", duration(check_after)]))
 
 
@@ -113,7 +116,7 @@ def _policy_value(value: object) -> str:
         return "yes" if value else "no"
     if isinstance(value, (tuple, list)):
         return "..".join(map(_policy_value, value))
-    if isinstance(value, (int, float)):
+    if isinstance(value, (int, float, timedelta)):
         return duration(value)
     if not isinstance(value, str):
         raise TypeError(f"a policy value cannot be of type {type(value).__name__}")
@@ -159,7 +162,9 @@ def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:
         except (Loading, ReplyLost, Unreachable) as error:
             if (failures := failures + 1) == len(nodes):
                 raise
-            log.warning("the dead letters of one node are missing: %s", error)
+            log.warning("the dead letters of one node may be missing: %s", error)
+    if core.pool.topology.is_proxied and len(nodes) - failures < len(core.pool.topology.nodes):
+        found |= yield from _replicated_letters(core, queue, dead_queue)
     return sorted(found.values(), key=lambda letter: letter.failed_at, reverse=True)[:count]
 
 
@@ -180,6 +185,19 @@ def _newest_letters(
         if len(found) >= count or len(rows) < depth:
             return found
         depth *= 4
+
+
+def _replicated_letters(core: Core, queue: str, dead_queue: str) -> Call[dict[str, DeadLetter]]:
+    """A load balancer may always choose the same node. That has replicas of the dead letters that wait on others."""
+    found: dict[str, DeadLetter] = {}
+    node = core.pool.topology.members()[0]
+    options: list[Word] = ["COUNT", 1000, "QUEUE", dead_queue, "STATE", "active", "REPLY", "all"]
+    cursor = None
+    while cursor != b"0":
+        cursor, rows = yield from core.command(["JSCAN", cursor or 0, *options], repeatable=True, node=node)
+        letters = (_dead_letter(to_fields(row)) for row in rows)
+        found |= {letter.id: letter for letter in letters if letter and letter.queue == queue}
+    return found
 
 
 def _dead_letter(fields: Mapping[str, Any]) -> DeadLetter | None:

@@ -7,9 +7,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from ._core import AddOptions, Core, renewal
+from ._core import AddOptions, Core, Duration, completion, renewal
 from ._nodes import Address
-from ._protocol import Call, Word
+from ._pool import process_name
+from ._protocol import Call, T, Word
+from ._results import JsonResult
 from ._work import log
 from .errors import DisqueError
 from .jobs import Job
@@ -20,10 +22,11 @@ class WorkerCore(Core):
 
     def __init__(self, client: Any) -> None:
         vars(self).update(vars(client._core))
+        self.pool.name = process_name()
         self._client = client
         self._signatures: dict[str, inspect.Signature] = {}
 
-    def _through(self, direct: Call[Any], name: str, *arguments: object, **options: object) -> Call[Any]:
+    def _through(self, direct: Call[T], name: str, *arguments: object, **options: object) -> Call[T]:
         method = getattr(self._client, name)
         try:
             signature = self._signatures.get(name) or self._signatures.setdefault(name, inspect.signature(method))
@@ -31,7 +34,8 @@ class WorkerCore(Core):
         except (TypeError, ValueError):
             pass
         else:
-            return (yield "call", partial(method, *arguments, **options))
+            result: T = yield "call", partial(method, *arguments, **options)
+            return result
         return (yield from direct)
 
     def add(
@@ -44,11 +48,16 @@ class WorkerCore(Core):
 
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
         direct = super().ack(ids, token, result)
-        if result is None:
-            return self._through(direct, "ack", *ids, token=token)
-        return self._through(direct, "complete", *ids, result, token=token)
+        if result is not None and not isinstance(result, JsonResult):
+            return (yield from self._through(direct, "complete", *ids, result, token=token))
+        # A handler that returns an object has always been acknowledged with `ack`.
+        previous = completion.set(None if result is None else (ids[0], result))
+        try:
+            return (yield from self._through(direct, "ack", *ids, token=token))
+        finally:
+            completion.reset(previous)
 
-    def nack(self, ids: Sequence[str], delay: float | None, reason: str | None, dead: bool, token: int) -> Call[int]:
+    def nack(self, ids: Sequence[str], delay: Duration | None, reason: str | None, dead: bool, token: int) -> Call[int]:
         options = {"delay": delay, "reason": reason, "dead": dead or None, "token": token}
         given = {name: value for name, value in options.items() if value is not None}
         return self._through(super().nack(ids, delay, reason, dead, token), "nack", *ids, **given)

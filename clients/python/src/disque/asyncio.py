@@ -5,24 +5,26 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from . import _features, _fork, _handlers
+from . import _features, _fork, _handlers, _results, _signals
 from ._async_slots import AsyncSlots
 from ._async_wire import AsyncWire
-from ._core import AddOptions, Core
+from ._core import AddOptions, Core, Duration
 from ._delivery import Outcome
+from ._loops import LoopCores
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._overrides import WorkerCore
 from ._protocol import Word, to_text
+from ._results import Then
 from ._supervisor import StopRequests, supervise
-from ._work import POLL, Functions, GiveUp, TryAgain, log
+from ._work import POLL, Functions, GiveUp, Snooze, TryAgain, log
 from .jobs import End, Job
 from .records import Binding, DeadLetter, Missed, Policy, Schedule
 
-__all__ = ["Disque", "GiveUp", "Job", "TryAgain", "Worker"]
+__all__ = ["Disque", "GiveUp", "Job", "Snooze", "TryAgain", "Worker"]
 
 if TYPE_CHECKING:
     # In `typing` since Python 3.11.
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class Disque:
-    """As `disque.Disque`, with coroutines. Tasks may share it."""
+    """As `disque.Disque`, with coroutines. Tasks may share it, in any number of event loops."""
 
     def __init__(
         self,
@@ -49,8 +51,12 @@ class Disque:
         """
         self._wire = AsyncWire(connect_timeout)
         topology = nodes if isinstance(nodes, Topology) else Topology(with_tls(addresses(nodes), tls))
-        self._core = Core(self._wire, topology, reply_timeout, rounds, refresh, pool_size)
+        self._cores = LoopCores(Core(self._wire, topology, reply_timeout, rounds, refresh, pool_size))
         self._run = self._wire.run
+
+    @property
+    def _core(self) -> Core:
+        return self._cores.current()
 
     async def add(
         self, queue: str, body: str | bytes, *, timeout: float = 5.0, **options: Unpack[AddOptions]
@@ -75,6 +81,10 @@ class Disque:
         """The job is done, and this came out. Who waits for it gets it from any node."""
         return await self._run(self._core.ack([id], token, result))
 
+    async def chain(self, id: str, successor: Then, *, token: int = 0) -> str:
+        """Acknowledges a job and adds its successor, in one atomic step. Returns the successor's ID."""
+        return await self._run(self._core.chain(id, token, _results.encode(successor.result), successor))
+
     async def wait(self, *ids: str, timeout: float = 30.0) -> list[End]:
         """Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`."""
         return await self._run(self._core.wait(ids, timeout))
@@ -97,6 +107,10 @@ class Disque:
     async def nack(self, *ids: str, delay: float | None = None, reason: str | None = None, dead: bool = False, token: int = 0) -> int:
         """Gives jobs back that could not be done; see `disque.Disque.nack`."""
         return await self._run(self._core.nack(ids, delay, reason, dead, token))
+
+    async def snooze(self, *ids: str, delay: Duration = 0, reason: str | None = None, token: int = 0) -> int:
+        """Give jobs back without counting a failure; see `disque.Disque.snooze`."""
+        return await self._run(self._core.snooze(ids, delay, reason, token))
 
     async def working(self, id: str, lease: float | None = None, *, progress: str | None = None) -> float:
         """Asks for more time for a job, `lease` seconds or its `retry`; how many there are now. 0 if it is delivered only once.
@@ -228,7 +242,7 @@ class Disque:
 
     async def close(self) -> None:
         """Closes all connections."""
-        self._core.pool.close()
+        self._cores.close()
 
     async def __aenter__(self) -> Disque:
         return self
@@ -241,6 +255,8 @@ class Disque:
 
 class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
     """As `disque.Worker`, with coroutines in tasks."""
+
+    _task_handler = "_run_async"
 
     def __init__(
         self,
@@ -267,17 +283,23 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         self._stopping = asyncio.Event()
 
     def stop(self) -> None:
-        """Ends `run`."""
+        """Ends `run`, or the next one if the worker is not running."""
         self._stopping.set()
 
     async def run(self) -> None:
-        """Works until it is stopped, by `stop`, SIGTERM or SIGINT."""
-        await self._work(StopRequests())
+        """Works until it is stopped, by `stop`, SIGTERM or SIGINT. The application's own signal handlers are called too."""
+        try:
+            await self._work(StopRequests())
+        finally:
+            self._stopping = asyncio.Event()
 
     def run_processes(self, processes: int) -> None:
         """Blocks, and runs the worker in child processes with an event loop each. One that dies is replaced."""
         self._check()
-        supervise(lambda requests: asyncio.run(self._work(requests)), processes, self._poll)
+        try:
+            supervise(lambda requests: asyncio.run(self._work(requests)), processes, self._poll)
+        finally:
+            self._stopping = asyncio.Event()
 
     def _check(self) -> None:
         self._queues()
@@ -291,16 +313,8 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
 
     async def _work(self, requests: StopRequests) -> None:
         self._check()
-        loop = asyncio.get_running_loop()
-        async with self._open() as disque:
-            with ExitStack() as handlers:
-                for number in requests.signals:
-                    # This fails outside the main thread, and on a system without signals.
-                    with suppress(NotImplementedError, RuntimeError, ValueError):
-                        loop.add_signal_handler(number, requests.on_signal, number)
-                        handlers.callback(loop.remove_signal_handler, number)
-                        _fork.reset_signal_in_child(number, wakes_loop=True)
-                requests.unblock()
+        with _signals.shared(requests):
+            async with self._open() as disque:
                 slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, self.tasks)
                 log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self.by_queue))
                 try:
@@ -323,8 +337,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         result = None
         try:
             with ExitStack() as stack:
-                for hook in self._around:
-                    stack.enter_context(hook(job))
+                self._enter_hooks(stack, job)
                 result = await _handlers.resolve(self.by_queue[job.queue](job))
         except (KeyboardInterrupt, GeneratorExit):
             raise
