@@ -5,13 +5,8 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
 mod aof;
-#[path = "support/budget.rs"]
-mod budget;
 mod compat;
 mod engine_model;
 mod fuzz_corpus;
-#[path = "support/spilling.rs"]
-mod spilling;
-mod support;
 
-use aof::sim_disk;
+use testkit::{budget, spilling, support};

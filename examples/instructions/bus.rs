@@ -17,7 +17,6 @@ use disque::bus::{
 use disque::internals::{Message, decode};
 use disque::types::NodeId;
 
-#[path = "../examples/instructions/sample.rs"]
 mod sample;
 
 use sample::{NOW, header, image, job_id, three_nodes};

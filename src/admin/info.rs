@@ -585,5 +585,4 @@ fn ratio(part: u64, whole: u64) -> f64 {
 }
 
 #[cfg(test)]
-#[path = "info_tests.rs"]
 mod tests;

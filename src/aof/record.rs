@@ -461,5 +461,4 @@ fn array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], RecordError> {
 }
 
 #[cfg(test)]
-#[path = "record_tests.rs"]
 pub(crate) mod tests;

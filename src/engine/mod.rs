@@ -21,18 +21,14 @@ mod background;
 mod cluster;
 mod delivery;
 mod features;
-#[cfg(test)]
-#[path = "tests/many_queues_tests.rs"]
-mod many_queues_tests;
 mod replication;
-#[cfg(test)]
-#[path = "tests/restore_tests.rs"]
-mod restore_tests;
 mod router;
 mod runtime;
 mod segments;
 mod store;
 mod stored;
+#[cfg(test)]
+mod tests;
 mod view;
 
 #[cfg(not(test))]

@@ -3,10 +3,10 @@
 mod crash;
 mod faults;
 mod node;
-#[path = "../support/sim_disk.rs"]
-pub mod sim_disk;
 mod threads;
 mod writer;
+
+use testkit::sim_disk;
 
 /// A stream of random numbers that is the same everywhere (SplitMix64).
 pub struct Chance(pub u64);

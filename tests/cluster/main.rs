@@ -2,10 +2,7 @@
 //! of a job on several nodes.
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
-#[path = "../support/budget.rs"]
-mod budget;
-#[path = "../support/chance.rs"]
-mod chance;
+use testkit::{budget, chance};
 
 mod acks;
 mod arbitration;

@@ -5,9 +5,6 @@
 //! fits; look at what changed before you keep it.
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod console;
 mod directives;
 mod examples;
@@ -20,3 +17,5 @@ mod monitoring;
 mod pages;
 mod tables;
 mod tidy;
+
+use testkit::support;

@@ -1,15 +1,13 @@
 //! Runs the fuzz targets over their kept corpus, and over some thousand mutations of it that are the same in
 //! every run. Real fuzzing needs cargo-fuzz and time; see `utils/fuzz/run`.
 
-#[path = "../../utils/fuzz/src/targets/mod.rs"]
-mod targets;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::budget::tries;
 use crate::support::{run_again, runs_again};
+use disque_fuzz::targets;
 use targets::{Chance, Target, mutate};
 
 /// Mutations of the corpus that each target is run on.

@@ -5,14 +5,6 @@
 //! the shell (`needs server`). After every step the engine or the server (DEBUG AUDIT) is audited.
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
-#[path = "../support/mod.rs"]
-mod support;
-
-#[path = "../support/sim_disk.rs"]
-mod sim_disk;
-#[path = "../support/spilling.rs"]
-mod spilling;
-
 mod engine_driver;
 mod facade;
 mod pattern;
@@ -26,6 +18,7 @@ use std::path::{Path, PathBuf};
 
 use disque::resp::Value;
 use step::{Action, Case, Setting, Step};
+use testkit::{spilling, support};
 
 /// What runs a case: clients by name, and the time.
 trait Driver {

@@ -4,10 +4,8 @@
 //! turn (`tools::alone`). Measured numbers are printed, not asserted: `cargo test --test server -- --nocapture`.
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
-#[path = "../support/budget.rs"]
-mod budget;
-#[path = "../support/mod.rs"]
-mod support;
+use testkit::{budget, support};
+
 mod tools;
 
 mod acl;

@@ -9,20 +9,15 @@
 //! and `utils/sim` runs ranges of seeds for as long as one likes.
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
-#[path = "../support/budget.rs"]
-mod budget;
-mod planting;
 mod processes;
-mod simulator;
 mod strict;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use budget::{is_full, tries};
 use simulator::{Outcome, Plan, Talk, Totals, run};
+use testkit::{budget, planting, simulator, support};
 
 /// What a full run of the tests covers; others cover a tenth.
 const SEEDS: u32 = 200;

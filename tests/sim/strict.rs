@@ -104,7 +104,7 @@ fn the_generator_produces_every_job_and_queue_command_option_and_policy_field() 
     wanted.extend(PolicyField::ALL.iter().map(|field| ("qconf".to_owned(), field.name().to_owned())));
     assert!(wanted.len() > 130, "the tables have only {} entries", wanted.len());
     wanted.retain(|entry| !produced.contains(entry));
-    assert!(wanted.is_empty(), "add these to tests/sim/simulator/strict/catalog.rs: {wanted:?}");
+    assert!(wanted.is_empty(), "add these to utils/testkit/src/simulator/strict/catalog.rs: {wanted:?}");
 }
 
 #[test]

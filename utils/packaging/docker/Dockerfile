@@ -7,7 +7,9 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /source
 COPY Cargo.toml Cargo.lock README.md ./
 COPY src src
-COPY benches benches
+# Cargo reads the whole workspace, although it builds only the product.
+COPY examples examples
+COPY utils utils
 COPY docs/guides docs/guides
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo build --release --locked --bins

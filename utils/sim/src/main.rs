@@ -1,4 +1,4 @@
-//! Runs the cluster of `tests/sim` under a range of seeds, on all cores.
+//! Runs the simulator of `utils/testkit` under a range of seeds, on all cores.
 //!
 //! ```text
 //! disque-sim [OPTIONS] FROM..TO      a range of seeds
@@ -18,10 +18,6 @@
 //! Progress goes to standard error; the last line on standard output is one line of JSON with the totals. Seeds that
 //! fail are shown with their last events, and make the exit status 1.
 
-#[path = "../../../tests/sim/planting.rs"]
-mod planting;
-#[path = "../../../tests/sim/simulator/mod.rs"]
-mod simulator;
 mod strict;
 
 use std::ops::Range;
@@ -32,6 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use simulator::{Outcome, Plan, Talk, Totals, run, shrink};
+use testkit::{planting, simulator};
 
 const USAGE: &str = "usage: disque-sim [--threads N] [--nodes N] [--brief] [--until-failure] FROM..TO\n       \
                      disque-sim [--nodes N] --replay SEED [--from MILLIS]\n       disque-sim [--nodes N] --shrink SEED\n       \
@@ -52,6 +49,9 @@ struct Options {
 }
 
 fn main() -> ExitCode {
+    if cfg!(panic = "abort") {
+        eprintln!("disque-sim: in this build a panic ends the whole run; build it from within utils/sim");
+    }
     let args: Vec<String> = std::env::args().skip(1).collect();
     if let [command, tree, files @ ..] = &args[..]
         && command == "--plant"

@@ -1,5 +1,4 @@
 //! Chance for seeded tests: integers only, so that every build and every machine draws the same.
-#![allow(dead_code, reason = "each test program uses its part")]
 
 /// A stream of random numbers (SplitMix64). Streams for different purposes are split off, so that one more draw
 /// for one purpose does not change all others.

@@ -3,12 +3,6 @@
 //! A file tells the story, then for each change the path behind `@@`, and between `<<<<`, `====` and `>>>>` what stands
 //! there now, exactly once, and what shall stand there instead. Positions are not named, so that the files survive
 //! most changes around them; a test sees to it that all of them still fit.
-#![allow(
-    dead_code,
-    missing_docs,
-    unreachable_pub,
-    reason = "shared by a test and a tool, which each use a part"
-)]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -9,7 +9,6 @@
 //! * Any call may fail, with nothing done or, for writes, with a part done. After a failed sync what was not
 //!   synced is as if it had been (the system has forgotten that it was not), but survives no power cut.
 //! * The machine may stop at any call.
-#![allow(dead_code, reason = "each test program uses its part")]
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
 //! Real servers for tests: started on a free port in a directory of their own, killed when dropped.
-#![allow(dead_code, reason = "each test program uses its part")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
@@ -136,8 +135,16 @@ pub fn free_port() -> u16 {
     }
 }
 
+/// The server that cargo built for this test program. Cargo names it only to tests that it starts itself.
+fn server_program() -> PathBuf {
+    std::env::var_os("CARGO_BIN_EXE_disque-server").map(PathBuf::from).unwrap_or_else(|| {
+        let test = std::env::current_exe().expect("this program has a path");
+        test.ancestors().nth(2).expect("a test program is in the folder deps").join("disque-server")
+    })
+}
+
 fn spawn(dir: &Path, port: u16, args: &[&str]) -> Child {
-    Command::new(env!("CARGO_BIN_EXE_disque-server"))
+    Command::new(server_program())
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
         .arg(dir)
         .args(args)

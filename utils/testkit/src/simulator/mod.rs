@@ -7,7 +7,7 @@
 //!
 //! | file | duty |
 //! | --- | --- |
-//! | `../../support/chance.rs` | random numbers |
+//! | `../chance.rs` | random numbers |
 //! | `clock.rs` | the clocks of a node |
 //! | `plan.rs`, `addresses.rs` | what a seed draws in advance |
 //! | `world.rs` | the queue of events |
@@ -36,8 +36,6 @@
 
 mod addresses;
 mod calm;
-#[path = "../../support/chance.rs"]
-pub mod chance;
 mod client;
 mod clock;
 pub mod coverage;
@@ -58,8 +56,6 @@ mod rate;
 pub mod report;
 mod resp;
 pub mod shrink;
-#[path = "../../support/sim_disk.rs"]
-mod sim_disk;
 mod spill;
 mod streams;
 pub mod strict;
@@ -68,6 +64,7 @@ mod views;
 mod wire;
 mod world;
 
+pub use crate::{chance, sim_disk};
 pub use plan::Plan;
 pub use report::{Outcome, Totals};
 pub use trace::Talk;
