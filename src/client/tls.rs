@@ -113,7 +113,7 @@ impl Shared {
 }
 
 impl Trust {
-    #[expect(deprecated, reason = "ring builds everywhere, as the server's does: see net/certificates.rs")]
+    #[expect(deprecated, reason = "ring builds everywhere, as the server's does: see net/security/certificates")]
     fn provider() -> Arc<CryptoProvider> {
         Arc::new(ring::default_provider())
     }

@@ -3,57 +3,28 @@
 //! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the
 //! commands that need connections or the process. It decides nothing about jobs.
 
-mod accept;
 mod allocator;
-mod aof;
-mod audit;
-mod barrier;
-mod bus;
-mod certificates;
-mod client;
-mod clients;
-mod clock;
-mod dispatch;
+mod connections;
 mod durable;
-mod guard;
-mod handed;
 mod http;
-mod lateness;
-mod listener;
 mod log_limit;
-mod logging;
-mod lookups;
-mod loop_cpu;
-mod nodes_file;
-mod notify;
-mod operator;
-mod parting;
-mod perform;
+mod peers;
 mod process;
-mod rights;
-mod secrets;
-mod serve;
+mod reactor;
+mod security;
 mod server;
 mod shell;
-mod sight;
-mod signals;
-mod spill;
-mod stream;
-mod tls;
-mod tokens;
-mod transaction;
-mod users;
+mod socket;
+mod storage;
+mod telemetry;
 
-use std::fmt;
-use std::fs;
-use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{fmt, fs, io, thread};
 
 use mio::{Poll, Waker};
 use rand::TryRng as _;
@@ -66,18 +37,19 @@ use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
 use crate::engine::Seed;
 use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
-use bus::{BusListener, Resolver};
-use clock::Clock;
-use listener::Listener;
-use logging::LogFile;
-use nodes_file::NodesFile;
-use operator::Operator;
+use peers::{BusListener, Resolver};
+use reactor::clock::Clock;
+use reactor::signals::Signals;
+use reactor::tokens;
+use security::{certificates, secrets};
 use server::{Ending, Parts, RunError, Server};
-use signals::Signals;
+use socket::listener::{self, Listener};
+use socket::tls::Acceptor;
+use storage::{Load, NodesFile, take_cluster_name};
+use telemetry::{LogFile, Operator, notify};
 
-pub use aof::AofError;
-pub use listener::{ListenError, Place};
-pub use nodes_file::NodesFileError;
+pub use socket::listener::{ListenError, Place};
+pub use storage::{AofError, NodesFileError};
 
 /// Why the server could not start, or had to end.
 #[derive(Debug)]
@@ -158,7 +130,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
         }
     }
     secrets::take(&mut config).map_err(ServeError::Secret)?;
-    nodes_file::take_cluster_name(&mut config).map_err(ServeError::Secret)?;
+    take_cluster_name(&mut config).map_err(ServeError::Secret)?;
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
@@ -242,7 +214,7 @@ fn assemble(
     let nodes_path = config.path_of(config.cluster_config_file.path());
     let (mut nodes_file, nodes) = NodesFile::open(&nodes_path).map_err(ServeError::Nodes)?;
     let tls = (config.tls_port != 0)
-        .then(|| certificates::for_clients(&config, config.tls_auth_clients).map(tls::Acceptor::new))
+        .then(|| certificates::for_clients(&config, config.tls_auth_clients).map(Acceptor::new))
         .transpose();
     let tls = tls.map_err(ServeError::Secret)?;
     let listeners = open_listeners(&config, tls.as_ref()).map_err(ServeError::Listen)?;
@@ -265,7 +237,7 @@ fn assemble(
     saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, &waker).map_err(ServeError::Listen)?;
-    let load = aof::Load::open(&config, None, now).map_err(ServeError::Aof)?;
+    let load = Load::open(&config, None, now).map_err(ServeError::Aof)?;
     let mut operator = Operator::new(&config, now, log, run_id);
     operator.config_path = config_path;
     Ok(Parts {
@@ -301,10 +273,7 @@ fn check_places(config: &Configuration) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn open_listeners(
-    config: &Configuration,
-    tls: Option<&Rc<tls::Acceptor>>,
-) -> Result<Vec<Listener>, ListenError> {
+fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     if config.port != 0 {
         let tcp = listener::open_tcp(config.bind.addresses(), config.port, backlog(config), Place::Tcp)?;

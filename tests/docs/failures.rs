@@ -7,7 +7,7 @@ use crate::pages;
 
 /// The files of the server in which the texts of errors stand.
 const ERROR_TEXTS: [&str; 3] =
-    ["src/command/error.rs", "src/command/reply/refusal.rs", "src/net/shell/connection.rs"];
+    ["src/command/error.rs", "src/command/reply/refusal.rs", "src/net/security/login.rs"];
 
 /// The text in front of the tests of a file.
 fn code_of(path: &Path) -> String {

@@ -29,7 +29,7 @@ fn start(more: &[&str]) -> (Server, u16) {
 pub type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 
 /// Connects, showing a certificate or none. What goes wrong is told by the first use.
-#[expect(deprecated, reason = "the cryptography is that of the server: see net/certificates.rs")]
+#[expect(deprecated, reason = "the cryptography is that of the server: see net/security/certificates")]
 pub fn connect_as(
     port: u16,
     certificate: Option<&str>,

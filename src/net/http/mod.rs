@@ -35,12 +35,11 @@ mod socket;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use mio::Waker;
 use parking_lot::{Mutex, RwLock};
@@ -49,12 +48,15 @@ use tokio::runtime::{self, Runtime};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::LocalSet;
 
-use super::listener::{self, ListenError, Place};
+use super::connections::client_budget;
+use super::listener;
+use super::socket::listener::{ListenError, Place};
 use crate::acl::Users;
 use crate::config::Configuration;
 use caller::Authenticator;
-pub(crate) use deliveries::Deliveries;
 use mailbox::EventLoop;
+
+pub(crate) use deliveries::Deliveries;
 pub(crate) use mailbox::Mailbox;
 pub(super) use socket::HttpTls;
 
@@ -102,7 +104,7 @@ impl Settings {
             commands: config.http_commands,
             metrics_queues: config.http_metrics_queues as usize,
             max_commands: accept::reserve_descriptors(config.maxclients),
-            reply_memory: budget::limit(super::guard::client_budget(config)),
+            reply_memory: budget::limit(client_budget(config)),
             client_timeout: Duration::from_secs(config.timeout.0),
             tcp_keepalive: Duration::from_secs(config.tcp_keepalive.0.0),
         })

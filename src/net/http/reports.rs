@@ -13,8 +13,8 @@ use crate::bus::internal::Message;
 use crate::command::internal::CommandSpec;
 use crate::engine::HandedJob;
 use crate::engine::internal::{Effect, Input, Request};
-use crate::net::bus::Carrier;
-use crate::net::client::Client;
+use crate::net::connections::Client;
+use crate::net::peers::Carrier;
 use crate::net::server::Server;
 use crate::types::{NodeId, Piece, QueueFigures};
 

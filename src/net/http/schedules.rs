@@ -6,6 +6,7 @@ use super::caller::Caller;
 use super::response::Response;
 use super::{App, json as shown};
 use crate::engine::{JobDetails, ScheduleDetails};
+use crate::net::security::filter;
 use crate::types::extras::{ENDED, RESULT};
 
 pub(super) const USAGE: &str = "the body is {\"name\": …, \"action\": \"run\", \"pause\" or \"resume\"}\n";
@@ -21,7 +22,7 @@ pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> 
         with_job.collect::<Vec<_>>()
     });
     let mut schedules = schedules.await?;
-    schedules.retain(|(schedule, _)| crate::net::sight::sees_schedule(&caller.user, schedule));
+    schedules.retain(|(schedule, _)| filter::sees_schedule(&caller.user, schedule));
     let rows: Value = schedules.iter().map(|(schedule, job)| row(schedule, job.as_ref())).collect();
     Ok(json!({ "schedules": rows }))
 }

@@ -21,7 +21,7 @@ use super::replies::Scanner;
 use super::socket::Socket;
 use super::{App, Deliveries};
 use crate::net::server::Server;
-use crate::net::stream::Stream;
+use crate::net::socket::stream::Stream;
 use crate::resp::{Reply, decode_reply, encode_request};
 
 /// How long commands may go without progress after the client has closed its side, before they are withdrawn.

@@ -81,8 +81,8 @@ impl Socket {
                 let peer = stream.peer_addr().ok();
                 let handshake = TlsAcceptor::from(tls.config).accept(stream);
                 let stream = tokio::time::timeout_at(deadline, handshake).await?;
-                let stream =
-                    stream.inspect_err(|error| crate::net::tls::log_refused_handshake(peer, error))?;
+                let stream = stream
+                    .inspect_err(|error| crate::net::socket::tls::log_refused_handshake(peer, error))?;
                 let has_certificate = stream.get_ref().1.peer_certificates().is_some();
                 (Box::new(stream), has_certificate)
             }

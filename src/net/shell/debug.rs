@@ -11,7 +11,7 @@ use crate::types::{Args, Millis};
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
 
 impl Server {
-    pub(super) fn debug(&mut self, slot: u32, args: &Args<'_>) {
+    pub(in crate::net) fn debug(&mut self, slot: u32, args: &Args<'_>) {
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
             (b"flushall", _) => self.ask_engine(slot, Request::FlushAll),

@@ -1,13 +1,8 @@
 //! The commands that need connections, files or the process: everything that the engine must not know.
 
-mod acl;
-mod client;
-mod config;
-mod connection;
 mod debug;
-mod facts;
 
-use super::client::Closing;
+use super::connections::Closing;
 use super::server::{Ending, Server};
 use crate::command::internal::{CommandError, ShellCommand, command_reply};
 use crate::command::write_command_info;
@@ -15,7 +10,7 @@ use crate::resp::Value;
 use crate::types::Args;
 
 impl Server {
-    pub(super) fn run_in_shell(&mut self, slot: u32, command: ShellCommand, args: Args<'_>) {
+    pub(in crate::net) fn run_in_shell(&mut self, slot: u32, command: ShellCommand, args: Args<'_>) {
         match command {
             ShellCommand::Auth => self.auth(slot, &args),
             ShellCommand::Ping => self.ping(slot, &args),
@@ -53,7 +48,7 @@ impl Server {
         }
     }
 
-    pub(super) fn reply(&mut self, slot: u32, value: Value) {
+    pub(in crate::net) fn reply(&mut self, slot: u32, value: Value) {
         self.clients.reply_value(slot, &value);
     }
 

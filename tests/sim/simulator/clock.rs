@@ -2,7 +2,7 @@
 //!
 //! World time is the truth, in microseconds from 0. A node's monotonic clock runs a little faster or slower, and
 //! stands still while its machine is suspended. The wall clock is the monotonic one plus what somebody set it to.
-//! The axis is that of `src/net/clock.rs`: it starts at the wall clock when the process starts, moves with the
+//! The axis is that of `src/net/reactor/clock.rs`: it starts at the wall clock when the process starts, moves with the
 //! monotonic clock and is drawn towards the wall clock by half a millisecond per second.
 
 use disque::types::UnixMillis;

@@ -1,5 +1,5 @@
 //! The append-only file of a node: the halves that ship, without their threads. What the loop, the writer's thread
-//! and the helper's thread do with them in `src/net/aof` and `src/disk` is done here in the same order, each at its
+//! and the helper's thread do with them in `src/net/storage/aof` and `src/disk` is done here in the same order, each at its
 //! own time, which `gate.rs` tells.
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Spilled bodies: what `src/net/spill` does with the engine, with every body moved to a segment as soon as possible.
+//! Spilled bodies: what `src/net/storage/spill` does with the engine, with every body moved to a segment as soon as possible.
 //!
 //! A read has its result at once, and delays its reply or link like a slow one.
 

@@ -15,7 +15,7 @@ use super::meddling::{meddle, plan_and_texts};
 /// A server, and a client for each version of TLS.
 static ENDS: LazyLock<(Arc<ServerConfig>, Vec<Arc<ClientConfig>>)> = LazyLock::new(ends);
 
-#[expect(deprecated, reason = "the cryptography is that of the server: see net/certificates.rs")]
+#[expect(deprecated, reason = "the cryptography is that of the server: see net/security/certificates")]
 fn ends() -> (Arc<ServerConfig>, Vec<Arc<ClientConfig>>) {
     let certificate = |pem: &[u8]| CertificateDer::from_pem_slice(pem).expect("it is a certificate");
     let chain = vec![certificate(include_bytes!("../../../../tests/tls/server.crt"))];

@@ -1,0 +1,344 @@
+//! One client connection: its socket, what it sent and was not run yet, what it is to be sent, its standing.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice, Read as _, Write as _};
+use std::sync::Arc;
+
+use super::handed::{Handed, Leaving};
+use crate::acl::User;
+use crate::aof::Seq;
+use crate::command::internal::CommandSpec;
+use crate::engine::ClientId;
+use crate::net::http::Deliveries;
+use crate::net::socket::stream::Stream;
+use crate::resp::{Output, Protocol, RequestReader};
+use crate::types::UnixMillis;
+
+/// A client connection.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) id: ClientId,
+    pub(crate) stream: Stream,
+    pub(crate) reader: RequestReader,
+    /// Bytes received and not yet run; starts with the first byte of a request. Empty and without heap when idle.
+    pub(crate) input: Vec<u8>,
+    pub(crate) output: Output,
+    pub(crate) protocol: Protocol,
+    pub(crate) replies: ReplyMode,
+    pub(crate) closing: Closing,
+    /// It may do everything: it gave the password, or its user may. Asked for only while there is a password, or users.
+    pub(crate) authenticated: bool,
+    /// Its request is in the engine and not answered yet, and nothing else of it is run before.
+    pub(crate) blocked: bool,
+    /// Jobs that it adds, one behind the other, without waiting for the answers, and answers that must stand behind
+    /// theirs. The first one is not answered yet.
+    pub(crate) awaiting: VecDeque<Awaited>,
+    /// Its next request must wait until nothing is awaited.
+    pub(crate) held_back: bool,
+    /// Its next request waits for the end of a pause of all clients.
+    pub(crate) held_by_pause: bool,
+    pub(crate) is_monitor: bool,
+    /// The socket may have bytes to read; edge-triggered readiness will not say so again.
+    pub(crate) readable: bool,
+    /// The other end will send nothing more.
+    pub(crate) read_closed: bool,
+    /// What came last ended in the middle of a large argument, so the next is likely to do so too.
+    pub(crate) brings_large: bool,
+    /// Jobs that may not have reached it yet.
+    pub(crate) handed: Handed,
+    /// What an error has told about how the other end left.
+    pub(crate) leaving: Leaving,
+    /// Everything is done; only the other machine has not accepted all bytes yet.
+    pub(crate) is_parting: bool,
+    /// What it held when that was last counted.
+    pub(crate) counted: usize,
+    /// What its output waits for.
+    pub(crate) hold: Hold,
+    /// Stands in the list of clients whose output waits for the disk.
+    pub(crate) is_held: bool,
+    /// Stands in the list of clients to be flushed at the end of the turn.
+    pub(crate) dirty: bool,
+    /// Stands in the list of clients to go on with in the next turn.
+    pub(crate) resuming: bool,
+    pub(crate) last_interaction: UnixMillis,
+    /// Since when its output has been over the soft limit.
+    pub(crate) over_soft_limit: Option<UnixMillis>,
+    pub(crate) last_command: Option<&'static CommandSpec>,
+    pub(crate) about: Box<About>,
+}
+
+/// What is rarely looked at.
+#[derive(Debug, Default)]
+pub(crate) struct About {
+    pub(crate) serial: u64,
+    pub(crate) peer: String,
+    pub(crate) created: UnixMillis,
+    pub(crate) name: Vec<u8>,
+    pub(crate) lib_name: Vec<u8>,
+    pub(crate) lib_ver: Vec<u8>,
+    /// Who has logged in.
+    pub(crate) user: Option<Arc<User>>,
+    /// The login came while the AOF was loading, so it was checked against users that may be out of date.
+    pub(crate) is_login_provisional: bool,
+    /// The queues of its last GETJOB, recorded while the dashboard is on.
+    pub(crate) fetched_queues: Vec<Vec<u8>>,
+    pub(crate) transaction: Option<Transaction>,
+    /// What is left of an EXEC whose command at hand waits.
+    pub(crate) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
+    /// How much that was at its beginning.
+    pub(crate) executing_bytes: usize,
+    /// The replies of its EXEC have exceeded the limit, so the connection ends with the transaction.
+    pub(crate) has_lost_replies: bool,
+    /// For an HTTP session: the jobs that have yet to reach the HTTP client.
+    pub(crate) relayed: Option<Arc<Deliveries>>,
+}
+
+/// Commands between MULTI and EXEC.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    pub(crate) commands: Vec<(&'static CommandSpec, Vec<Vec<u8>>)>,
+    /// Bytes of all commands together; bounded.
+    pub(crate) bytes: usize,
+    /// A command was refused: EXEC will run none.
+    pub(crate) failed: bool,
+}
+
+/// A place in the order of answers.
+#[derive(Debug)]
+pub(crate) struct Awaited {
+    /// What the engine calls the one who asked.
+    pub(crate) id: ClientId,
+    /// The answer, if it has come.
+    pub(crate) reply: Option<Vec<u8>>,
+}
+
+/// Whether replies are sent (CLIENT REPLY).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    #[default]
+    On,
+    Off,
+    /// Not to the command at hand, nor to the next.
+    SkipNext,
+    /// Not to the command at hand.
+    Skip,
+}
+
+/// Positions in the append-only file that must be reached before output goes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hold {
+    /// As safe as `appendfsync` says.
+    pub(crate) written: Seq,
+    /// On the disk.
+    pub(crate) durable: Seq,
+}
+
+impl Hold {
+    /// Nothing to wait for.
+    pub(crate) const NONE: Hold = Hold { written: Seq(0), durable: Seq(0) };
+
+    pub(crate) fn is_none(self) -> bool {
+        self == Hold::NONE
+    }
+
+    /// What waits for both.
+    #[inline]
+    pub(crate) fn and(self, other: Hold) -> Hold {
+        Hold { written: self.written.max(other.written), durable: self.durable.max(other.durable) }
+    }
+}
+
+/// Whether the connection is to end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Closing {
+    #[default]
+    No,
+    /// Once everything is written; no more requests are run.
+    AfterReply,
+    /// At the end of the turn.
+    Now,
+}
+
+/// How a read ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ReadEnd {
+    /// There may be more.
+    More,
+    /// Nothing more for now.
+    Drained,
+    /// The other end closed its side.
+    Eof,
+}
+
+/// Most blocks that one system call writes.
+const SLICES: usize = 64;
+
+impl Client {
+    pub(crate) fn new(id: ClientId, stream: Stream, about: About, now: UnixMillis) -> Client {
+        Client {
+            id,
+            stream,
+            reader: RequestReader::new(),
+            input: Vec::new(),
+            output: Output::default(),
+            protocol: Protocol::Resp2,
+            replies: ReplyMode::On,
+            closing: Closing::No,
+            authenticated: false,
+            blocked: false,
+            awaiting: VecDeque::new(),
+            held_back: false,
+            held_by_pause: false,
+            is_monitor: false,
+            readable: false,
+            read_closed: false,
+            brings_large: false,
+            handed: Handed::default(),
+            leaving: Leaving::Unsuspicious,
+            is_parting: false,
+            counted: 0,
+            hold: Hold::NONE,
+            is_held: false,
+            dirty: false,
+            resuming: false,
+            last_interaction: now,
+            over_soft_limit: None,
+            last_command: None,
+            about: Box::new(about),
+        }
+    }
+
+    /// Reads once into `scratch`; how many bytes, and whether another read may find more. A read that does not
+    /// fill the buffer has drained the socket, which saves the call that would say so.
+    pub(crate) fn read(&mut self, scratch: &mut [u8]) -> io::Result<(usize, ReadEnd)> {
+        loop {
+            return match self.stream.read(scratch) {
+                Ok(0) => Ok((0, ReadEnd::Eof)),
+                Ok(n) if n == scratch.len() => Ok((n, ReadEnd::More)),
+                Ok(n) => Ok((n, ReadEnd::Drained)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok((0, ReadEnd::Drained)),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => Err(error),
+            };
+        }
+    }
+
+    /// Reads at most `limit` bytes straight into a large argument.
+    pub(crate) fn read_large(&mut self, into: &mut Vec<u8>, limit: usize) -> io::Result<(usize, ReadEnd)> {
+        let before = into.len();
+        let result = (&mut self.stream).take(limit as u64).read_to_end(into);
+        let read = into.len() - before;
+        match result {
+            Ok(_) if read == limit => Ok((read, ReadEnd::More)),
+            Ok(_) => Ok((read, ReadEnd::Eof)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok((read, ReadEnd::Drained)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes what the socket takes; how many bytes.
+    pub(crate) fn flush(&mut self) -> io::Result<usize> {
+        let mut written = 0;
+        if self.stream.has_unsent() {
+            match self.stream.flush() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(0),
+                result => result?,
+            }
+        }
+        while !self.output.is_empty() {
+            let mut slices = [IoSlice::new(&[]); SLICES];
+            let count = self.output.slices(&mut slices);
+            let result = match &slices[..count] {
+                // A body has not been read yet.
+                [] => break,
+                [one] => self.stream.write(one),
+                many => self.stream.write_vectored(many),
+            };
+            match result {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(n) => {
+                    self.output.consume(n);
+                    written += n;
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(written)
+    }
+
+    /// The requests of this client that the engine has not answered.
+    pub(crate) fn asked(&self) -> impl Iterator<Item = ClientId> {
+        let awaited =
+            self.awaiting.iter().filter(|awaited| awaited.reply.is_none()).map(|awaited| awaited.id);
+        self.blocked.then_some(self.id).into_iter().chain(awaited)
+    }
+
+    /// Puts an answer behind those that are awaited, or straight into the output if there are none.
+    pub(crate) fn answer_in_order(&mut self, write: impl FnOnce(&mut Output)) {
+        if self.awaiting.is_empty() {
+            return write(&mut self.output);
+        }
+        let mut output = Output::default();
+        write(&mut output);
+        self.awaiting.push_back(Awaited { id: self.id, reply: Some(output.into_bytes()) });
+    }
+
+    /// The answer to one of the jobs that this client adds. False if it is none of them.
+    pub(crate) fn answer_awaited(&mut self, id: ClientId, write: impl FnOnce(&mut Output)) -> bool {
+        // They are answered in order unless something goes wrong, so it is near the front.
+        let Some(at) = self.awaiting.iter().position(|awaited| awaited.id == id && awaited.reply.is_none())
+        else {
+            return false;
+        };
+        if at > 0 {
+            let mut output = Output::default();
+            write(&mut output);
+            self.awaiting[at].reply = Some(output.into_bytes());
+            return true;
+        }
+        self.awaiting.pop_front();
+        write(&mut self.output);
+        while let Some(reply) = self.awaiting.front_mut().and_then(|awaited| awaited.reply.take()) {
+            self.output.bytes_mut().extend_from_slice(&reply);
+            self.awaiting.pop_front();
+        }
+        true
+    }
+
+    /// CLIENT REPLY SKIP is over after one more command; called when a command has been answered.
+    pub(crate) fn end_skip(&mut self) {
+        self.replies = match self.replies {
+            ReplyMode::SkipNext => ReplyMode::Skip,
+            ReplyMode::Skip => ReplyMode::On,
+            other => other,
+        };
+    }
+
+    /// Reading or writing failed.
+    pub(crate) fn note_error(&mut self, error: &io::Error) {
+        self.leaving = Leaving::of(Some(error), self.is_parting);
+    }
+
+    /// Bytes that the client makes this connection hold: what it does not read, and what it has begun to send. An idle
+    /// one holds none.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let input = if self.input.is_empty() { 0 } else { self.input.capacity() };
+        let output = if self.output.is_empty() { 0 } else { self.output.heap_bytes() };
+        let answers = self.awaiting.iter().filter_map(|awaited| awaited.reply.as_ref());
+        let answers = answers.map(Vec::capacity).sum::<usize>();
+        let begun = if self.reader.has_begun() { self.reader.held_bytes() } else { 0 };
+        let handed = if self.handed.is_empty() { 0 } else { self.handed.heap_bytes() };
+        input + output + answers + begun + handed + self.about.held_bytes()
+    }
+}
+
+impl About {
+    fn held_bytes(&self) -> usize {
+        let names = self.name.capacity() + self.lib_name.capacity() + self.lib_ver.capacity();
+        let transaction = self.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
+        let executing = if self.executing.is_empty() { 0 } else { self.executing_bytes };
+        names + transaction + executing
+    }
+}

@@ -1,0 +1,178 @@
+//! What keeps out those who have no business here, and keeps one client from harming the others: other protocols, guesses
+//! at the password, connections that hold too much.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::io::Write as _;
+use std::path::Path;
+
+use super::client::Closing;
+use crate::acl::Verified;
+use crate::config::Configuration;
+use crate::engine::ClientId;
+use crate::net::log_limit::{LogLimit, Said};
+use crate::net::process::memory_limit;
+use crate::net::server::Server;
+use crate::net::socket::stream::Stream;
+use crate::resp::ProtocolError;
+use crate::types::{Millis, UnixMillis};
+
+/// How long a client waits for the answer to a wrong password. Nothing else of it runs meanwhile, so one connection
+/// makes four guesses in a second, however many it sends.
+const WRONG_PASSWORD: Millis = Millis(250);
+
+/// What a connection may hold that has not given the password: a request with a long password fits several times.
+pub(in crate::net) const STRANGER_HOLDS: usize = 64 * 1024;
+
+/// What clients of other machines are told by a server that nobody has opened to them.
+const DENIED: &[u8] = b"-DENIED This server takes clients of its own machine only, since it has neither a password nor an \
+    address in bind. On that machine, set one of: requirepass, a long random password; bind, the addresses to listen on; \
+    protected-mode no, if nobody else can reach the port\r\n";
+
+/// Who gave a wrong password and has not been told yet, and what was logged about clients lately.
+#[derive(Debug)]
+pub(in crate::net) struct Guard {
+    /// All wait equally long, so the first one here is the first one due.
+    guessers: VecDeque<(UnixMillis, ClientId, &'static str)>,
+    pub(in crate::net) log: LogLimit,
+    /// What clients may make all connections hold together.
+    pub(in crate::net) budget: u64,
+}
+
+impl Guard {
+    pub(in crate::net) fn new(config: &Configuration) -> Guard {
+        Guard { guessers: VecDeque::new(), log: LogLimit::default(), budget: client_budget(config) }
+    }
+
+    /// When the next guesser is told.
+    pub(in crate::net) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.guessers.front().map(|(at, _, _)| *at)
+    }
+}
+
+/// What `maxmemory-clients` comes to.
+pub(in crate::net) fn client_budget(config: &Configuration) -> u64 {
+    let whole = || match config.maxmemory.0 {
+        0 => memory_limit(Path::new("/")).map_or(u64::MAX, |limit| limit.bytes),
+        maxmemory => maxmemory,
+    };
+    config.maxmemory_clients.bytes(whole).unwrap_or(u64::MAX)
+}
+
+impl Server {
+    /// Tells a client of another machine why it is not served.
+    pub(in crate::net) fn deny(&mut self, mut stream: Stream, peer: &str) {
+        // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
+        let _ = stream.write(DENIED);
+        if let Some(unsaid) = self.guard.log.due(Said::Denied, self.now) {
+            tracing::warn!(
+                peer,
+                unsaid,
+                "Refused a client of another machine: there is neither a password nor an address in bind. Set requirepass, \
+                 bind, or protected-mode no"
+            );
+        }
+    }
+
+    /// Whether a client has yet to give the password.
+    pub(in crate::net) fn is_stranger(&self, slot: u32) -> bool {
+        let unproved = self.clients.get(slot).is_some_and(|client| !client.authenticated);
+        self.operator.needs_password && unproved && self.user_of(slot).is_none()
+    }
+
+    /// Closes connections until the others hold no more than they may: strangers first, then those that hold most.
+    pub(in crate::net) fn relieve_connections(&mut self) {
+        let budget = self.guard.budget;
+        if self.clients.held() <= budget {
+            return;
+        }
+        // Spare capacity is no reason to close a connection.
+        for slot in self.clients.slots() {
+            self.clients.acting(slot).output.bytes_mut().shrink_to_fit();
+            self.clients.count_held(slot);
+        }
+        let all = self.clients.iter().filter(|(_, client)| client.counted > 0);
+        let mut holders: Vec<(bool, Reverse<usize>, u32)> =
+            all.map(|(slot, client)| (!self.is_stranger(slot), Reverse(client.counted), slot)).collect();
+        holders.sort_unstable();
+        for (_, _, slot) in holders {
+            if self.clients.held() <= budget {
+                return;
+            }
+            self.log_eviction(slot);
+            self.close_now(slot);
+        }
+    }
+
+    pub(in crate::net) fn log_eviction(&mut self, slot: u32) {
+        if let Some(unsaid) = self.guard.log.due(Said::ClientMemory, self.now) {
+            let client = self.clients.acting(slot);
+            tracing::warn!(
+                peer = %client.about.peer, bytes = client.held_bytes(), limit = self.guard.budget, unsaid,
+                "Client closed: all connections together hold more than maxmemory-clients, and this one most"
+            );
+        }
+    }
+
+    /// Ends a connection on which something else than requests came.
+    pub(in crate::net) fn refuse_garbage(&mut self, slot: u32, error: ProtocolError) {
+        self.refuse(slot, format!("ERR {error}").as_bytes());
+        self.clients.close(slot, Closing::AfterReply);
+        let protocol = match error {
+            ProtocolError::Http => "HTTP",
+            ProtocolError::Tls => "TLS",
+            _ => return,
+        };
+        if let Some(unsaid) = self.guard.log.due(Said::OtherProtocol, self.now) {
+            let peer = &self.clients.acting(slot).about.peer;
+            tracing::warn!(
+                %peer, unsaid,
+                "Connection closed: it speaks {protocol}, not the protocol of this port. A web page may be trying to \
+                 command the server, or a client has the wrong port"
+            );
+        }
+    }
+
+    /// Refuses a wrong password, after a while.
+    pub(in crate::net) fn refuse_password(&mut self, slot: u32, text: &'static str) {
+        if self.awaits_users() {
+            return self.refuse_slowly(slot, "LOADING Disque is loading the dataset in memory");
+        }
+        self.refuse_slowly(slot, text);
+        let client = self.clients.acting(slot);
+        if let Some(unsaid) = self.guard.log.due(Said::WrongPassword, self.now) {
+            tracing::warn!(peer = %client.about.peer, unsaid, "A client gave a wrong password");
+        }
+    }
+
+    /// Refuses a login after a while, so that a client cannot keep the server busy with trying again.
+    pub(in crate::net) fn refuse_slowly(&mut self, slot: u32, text: &'static str) {
+        let client = self.clients.acting(slot);
+        // As if the engine had yet to answer.
+        client.blocked = true;
+        self.guard.guessers.push_back((self.now + WRONG_PASSWORD, client.id, text));
+    }
+
+    /// Whether a tenant of this user has all the connections that it may have, without this one.
+    pub(in crate::net) fn is_tenant_crowded(&self, slot: u32, verified: &Verified) -> bool {
+        let Verified::User(user) = verified else { return false };
+        self.engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, most)| {
+            let others = self
+                .clients
+                .iter()
+                .filter(|(other, client)| *other != slot && client.closing != Closing::Now);
+            let users = others.filter_map(|(_, client)| client.about.user.as_ref());
+            users.filter(|user| user.belongs_to(tenant)).count() >= most as usize
+        })
+    }
+
+    /// Answers those who have waited long enough since their wrong password.
+    pub(in crate::net) fn answer_guessers(&mut self) {
+        while let Some((at, client, text)) = self.guard.guessers.front().copied()
+            && at <= self.now
+        {
+            self.guard.guessers.pop_front();
+            self.clients.reply_failure(client, text, u32::MAX);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Looking up the names of `cluster-seeds` on a thread of its own, since the system may take its time.
+
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::{io, thread};
+
+use mio::Waker;
+
+use crate::config::Seed;
+use crate::engine::internal::{Control, Input, UnresolvedSeeds};
+use crate::net::server::Server;
+use crate::types::{Millis, UnixMillis};
+
+/// How long after one look-up comes the next while nodes are looked for, at first and at last.
+const FIRST_DELAY: Millis = Millis(1_000);
+const LAST_DELAY: Millis = Millis(30_000);
+/// How often to check whether nodes are missing.
+const JOINED_DELAY: Millis = Millis(5_000);
+/// Most addresses of one name that are taken.
+const MAX_ADDRESSES: usize = 64;
+
+/// The thread that looks names up, as the loop sees it. It ends when this is dropped, or with the process: nobody
+/// waits for it.
+#[derive(Debug)]
+pub(in crate::net) struct Resolver {
+    questions: Sender<()>,
+    answers: Receiver<Answer>,
+    /// A look-up is under way.
+    asked: bool,
+    next: UnixMillis,
+    delay: Millis,
+}
+
+/// The latest addresses of all names.
+#[derive(Debug)]
+struct Answer {
+    addresses: Vec<SocketAddr>,
+    unresolved: UnresolvedSeeds,
+    is_last: bool,
+}
+
+impl Resolver {
+    /// Starts the thread; it wakes the loop when it has an answer.
+    pub(in crate::net) fn start(seeds: &[Seed], waker: Arc<Waker>, now: UnixMillis) -> io::Result<Resolver> {
+        let (questions, asked) = mpsc::channel();
+        let (answer, answers) = mpsc::channel();
+        let mut names: Vec<Name> = seeds.iter().cloned().map(Name::new).collect();
+        let run = move || {
+            while asked.recv().is_ok() {
+                if !look_up(&mut names, &answer, &waker) {
+                    return;
+                }
+            }
+        };
+        thread::Builder::new().name("seeds".to_owned()).spawn(run)?;
+        Ok(Resolver { questions, answers, asked: false, next: now, delay: FIRST_DELAY })
+    }
+
+    pub(in crate::net) fn next_deadline(&self) -> Option<UnixMillis> {
+        (!self.asked).then_some(self.next)
+    }
+}
+
+/// A seed, and what it stood for when it was last looked up.
+struct Name {
+    seed: Seed,
+    addresses: Option<Vec<SocketAddr>>,
+}
+
+/// Looks up all names, and tells after each what is known: one that takes long holds up no other that was found.
+/// False if nobody listens any more.
+fn look_up(names: &mut [Name], answer: &Sender<Answer>, waker: &Waker) -> bool {
+    for at in 0..names.len() {
+        names[at].look_up();
+        if answer.send(Answer::of(names, at + 1 == names.len())).is_err() || waker.wake().is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+impl Answer {
+    fn of(names: &[Name], is_last: bool) -> Answer {
+        let mut addresses = Vec::new();
+        for address in names.iter().flat_map(|name| name.addresses.iter().flatten()) {
+            if !addresses.contains(address) {
+                addresses.push(*address);
+            }
+        }
+        let unresolved = names.iter().filter(|name| name.addresses.as_ref().is_none_or(Vec::is_empty));
+        let unresolved = UnresolvedSeeds {
+            count: unresolved.count().try_into().unwrap_or(u16::MAX),
+            is_pending: names.iter().any(|name| name.addresses.is_none()),
+        };
+        Answer { addresses, unresolved, is_last }
+    }
+}
+
+impl Name {
+    fn new(seed: Seed) -> Name {
+        Name { seed, addresses: None }
+    }
+
+    /// Says so in the log when a name begins or ceases to be found.
+    fn look_up(&mut self) {
+        let Seed { host, port } = &self.seed;
+        let was_missing = self.addresses.as_ref().is_some_and(Vec::is_empty);
+        let result = (host.as_str(), *port).to_socket_addrs();
+        match &result {
+            Ok(_) if was_missing => tracing::info!(host, "found a node of cluster-seeds"),
+            Err(error) if !was_missing => {
+                tracing::warn!(host, %error, "cannot find a node of cluster-seeds; it will be tried again")
+            }
+            _ => {}
+        }
+        let found = result.into_iter().flatten().take(MAX_ADDRESSES);
+        self.addresses =
+            Some(found.map(|found| SocketAddr::new(found.ip().to_canonical(), found.port())).collect());
+    }
+}
+
+impl Server {
+    /// Looks the seeds up again while the node is alone, or members are missing: all may have new addresses.
+    pub(in crate::net) fn look_for_seeds(&mut self) {
+        let looks = self.engine.looks_for_nodes();
+        let Some(resolver) = &mut self.resolver else { return };
+        if resolver.asked || self.now < resolver.next {
+            return;
+        }
+        if !looks {
+            resolver.delay = FIRST_DELAY;
+            resolver.next = self.now + JOINED_DELAY;
+            return;
+        }
+        resolver.asked = resolver.questions.send(()).is_ok();
+        resolver.next = self.now + resolver.delay;
+        resolver.delay = Millis(resolver.delay.0 * 2).min(LAST_DELAY);
+    }
+
+    /// Tells the engine that no seed has been looked up yet.
+    pub(in crate::net) fn announce_seeds(&mut self) {
+        let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
+        let unresolved = UnresolvedSeeds { count, is_pending: count > 0 };
+        self.step(Input::Control(Control::UnresolvedSeeds(unresolved)), u32::MAX);
+    }
+
+    /// Tells the engine what was found.
+    pub(in crate::net) fn seeds_found(&mut self) {
+        while let Some(resolver) = &mut self.resolver
+            && let Ok(Answer { addresses, unresolved, is_last }) = resolver.answers.try_recv()
+        {
+            if is_last {
+                resolver.asked = false;
+            }
+            self.step(Input::Control(Control::UnresolvedSeeds(unresolved)), u32::MAX);
+            self.step(Input::Control(Control::Seeds(addresses)), u32::MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(host: &str) -> Name {
+        Name::new(Seed { host: host.to_owned(), port: 7711 })
+    }
+
+    #[test]
+    fn addresses_are_found_once_and_in_their_plain_form() {
+        let mut names = ["10.0.0.1", "::ffff:10.0.0.1", "::1", "10.0.0.1"].map(name);
+        names.iter_mut().for_each(Name::look_up);
+        let addresses = Answer::of(&names, true).addresses;
+        let texts: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
+        assert_eq!(texts, ["10.0.0.1:7711", "[::1]:7711"]);
+    }
+
+    #[test]
+    fn a_name_that_cannot_be_found_leaves_the_others() {
+        let poll = mio::Poll::new().expect("the system has event loops");
+        let waker = Waker::new(poll.registry(), mio::Token(0)).expect("it can be woken");
+        let (answer, answers) = mpsc::channel();
+        // A label of 64 characters is refused without asking anybody.
+        let mut names = [name("10.0.0.1"), name(&"n".repeat(64)), name("10.0.0.2")];
+        assert!(look_up(&mut names, &answer, &waker));
+        let told = answers
+            .try_iter()
+            .map(|answer| (answer.addresses.len(), answer.unresolved.count, answer.is_last));
+        assert_eq!(told.collect::<Vec<_>>(), [(1, 2, false), (1, 2, false), (2, 1, true)]);
+        drop(answers);
+        assert!(!look_up(&mut names, &answer, &waker), "nobody listens");
+    }
+}

@@ -1,0 +1,215 @@
+//! What the parameters whose names begin with `tls-` come to: for clients, for HTTP and for links between nodes.
+
+mod inspect;
+mod pem;
+mod reload;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
+
+use crate::config::{Configuration, TlsAuthClients, TlsCluster, TlsProtocols};
+use crate::net::http::HttpTls;
+use crate::net::peers::{LinkTls, NodeVerifier};
+use crate::net::server::Server;
+use crate::types::UnixMillis;
+use crate::types::tls_advice::CA_AS_OWN_CERTIFICATE;
+use inspect::{Chain, SUPPORTED_KEYS};
+
+/// The certificate that the server uses.
+#[derive(Debug, Default)]
+pub(in crate::net) struct Certificates {
+    /// `None` while nothing uses TLS.
+    loaded: Option<Loaded>,
+    has_started: bool,
+    watch: reload::Watch,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    chain: Vec<CertificateDer<'static>>,
+    expiry: Option<UnixMillis>,
+    files: reload::Fingerprint,
+}
+
+impl Certificates {
+    /// When the certificate in use expires.
+    pub(in crate::net) fn expiry(&self) -> Option<UnixMillis> {
+        self.loaded.as_ref()?.expiry
+    }
+
+    /// Reads the node's certificate and key. An invalid certificate is accepted only at the start, so that the node can serve
+    /// its other ports, and if it is already in use.
+    fn read(&self, config: &Configuration) -> Result<(Identity, Loaded), String> {
+        // Taken first, so that a change during the read is seen by the next check.
+        let files = reload::fingerprint(config);
+        let (chain, key) = identity(config)?;
+        let parsed = Chain::parse(&chain);
+        if self.loaded.as_ref().is_none_or(|loaded| loaded.chain != chain) {
+            match parsed.check_validity(wall_clock()).map_err(|why| about_certificate(config, &why)) {
+                Err(error) if self.has_started => return Err(error),
+                Err(error) => tracing::error!("{error}; clients and other nodes will refuse it"),
+                Ok(()) => {}
+            }
+            if parsed.is_authority() {
+                tracing::warn!("{}", about_certificate(config, CA_AS_OWN_CERTIFICATE));
+            }
+        }
+        Ok(((chain.clone(), key), Loaded { chain, expiry: parsed.expiry(), files }))
+    }
+}
+
+impl Server {
+    /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
+    pub(in crate::net) fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
+        let (mut http, mut links, mut loaded) = (None, None, None);
+        if self.tls.is_some() || config.tls_http || config.tls_cluster != TlsCluster::No {
+            let (own, read) = self.certificates.read(config)?;
+            let clients = self
+                .tls
+                .is_some()
+                .then(|| for_clients_as(config, &own, config.tls_auth_clients))
+                .transpose()?;
+            http = config.tls_http.then(|| for_http(config, &own)).transpose()?;
+            links = (config.tls_cluster != TlsCluster::No).then(|| for_links(config, &own)).transpose()?;
+            loaded = Some(read);
+            if let (Some(acceptor), Some(clients)) = (&self.tls, clients) {
+                acceptor.replace(clients);
+            }
+        }
+        if let Some(mailbox) = &self.http {
+            mailbox.encrypt_with(http);
+        }
+        self.bus.encrypt_with(links, self.poll.registry());
+        (self.certificates.loaded, self.certificates.has_started) = (loaded, true);
+        Ok(())
+    }
+}
+
+/// The time that peers check certificates against. The event loop's clock never goes back, so it may differ.
+fn wall_clock() -> UnixMillis {
+    UnixMillis(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
+}
+
+fn about_certificate(config: &Configuration, text: &str) -> String {
+    let path = config.path_of(config.tls_cert_file.as_deref().unwrap_or(Path::new("")));
+    format!("tls-cert-file {}: {text}", path.display())
+}
+
+/// The cryptography: that of `ring`, since it builds with a C compiler alone and in seconds. Its keys are not agreed on in a way that
+/// a quantum computer could not undo one day; `aws-lc-rs` would do that, and takes minutes to build.
+#[expect(deprecated, reason = "the advice is against what is told above")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+/// How clients are served, or what is wrong with the parameters.
+pub(in crate::net) fn for_clients(
+    config: &Configuration,
+    auth: TlsAuthClients,
+) -> Result<Arc<ServerConfig>, String> {
+    for_clients_as(config, &identity(config)?, auth)
+}
+
+fn for_clients_as(
+    config: &Configuration,
+    own: &Identity,
+    auth: TlsAuthClients,
+) -> Result<Arc<ServerConfig>, String> {
+    let verifier = if auth == TlsAuthClients::No {
+        WebPkiClientVerifier::no_client_auth()
+    } else {
+        const NEEDED: &str = "tls-ca-cert-file (or say tls-auth-clients no)";
+        let roots = authorities(&file(config, NEEDED, &config.tls_ca_cert_file)?)?;
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
+        let verifier =
+            if auth == TlsAuthClients::Optional { verifier.allow_unauthenticated() } else { verifier };
+        verifier.build().map_err(|error| format!("tls-ca-cert-file: {error}"))?
+    };
+    let mut server = server_config(config, own, verifier)?;
+    // Clients that come back need no new signature.
+    server.ticketer = ring::Ticketer::new().map_err(|error| error.to_string())?;
+    Ok(Arc::new(server))
+}
+
+/// Health checks have no certificates, so the handshake demands none; all other requests do.
+fn for_http(config: &Configuration, own: &Identity) -> Result<HttpTls, String> {
+    let needs_certificate = config.tls_auth_clients == TlsAuthClients::Yes;
+    let auth = if needs_certificate { TlsAuthClients::Optional } else { config.tls_auth_clients };
+    Ok(HttpTls { config: for_clients_as(config, own, auth)?, needs_certificate })
+}
+
+fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> {
+    let roots = authorities(&file(config, "tls-ca-cert-file for tls-cluster", &config.tls_ca_cert_file)?)?;
+    let verifier = Arc::new(NodeVerifier { roots, algorithms: provider().signature_verification_algorithms });
+    let accepting = server_config(config, own, verifier.clone())?;
+    let opening = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&versions(config));
+    let opening = opening.and_then(|opening| {
+        opening
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_client_auth_cert(own.0.clone(), own.1.clone_key())
+    });
+    let mut opening = opening.map_err(|error| error.to_string())?;
+    // Links are few and live long: each one shows its certificates.
+    opening.resumption = rustls::client::Resumption::disabled();
+    Ok(LinkTls { mode: config.tls_cluster, accepting: Arc::new(accepting), opening: Arc::new(opening) })
+}
+
+/// The certificates that this node shows, and its key.
+type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+fn identity(config: &Configuration) -> Result<Identity, String> {
+    let chain = pem::certificates("tls-cert-file", &file(config, "tls-cert-file", &config.tls_cert_file)?)?;
+    Chain::parse(&chain).check_support().map_err(|why| about_certificate(config, &why))?;
+    let path = file(config, "tls-key-file", &config.tls_key_file)?;
+    let key = pem::private_key("tls-key-file", &path)?;
+    if provider().key_provider.load_private_key(key.clone_key()).is_err() {
+        return Err(format!(
+            "tls-key-file {}: this kind of key is not supported; {SUPPORTED_KEYS}",
+            path.display()
+        ));
+    }
+    Ok((chain, key))
+}
+
+fn server_config(
+    config: &Configuration,
+    (chain, key): &Identity,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, String> {
+    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&versions(config));
+    let builder = builder.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier);
+    builder
+        .with_single_cert(chain.clone(), key.clone_key())
+        .map_err(|error| format!("tls-cert-file and tls-key-file do not fit together: {error}"))
+}
+
+fn versions(config: &Configuration) -> Vec<&'static SupportedProtocolVersion> {
+    match config.tls_protocols {
+        TlsProtocols::Both => vec![&TLS12, &TLS13],
+        TlsProtocols::Only12 => vec![&TLS12],
+        TlsProtocols::Only13 => vec![&TLS13],
+    }
+}
+
+fn file(config: &Configuration, name: &str, path: &Option<PathBuf>) -> Result<PathBuf, String> {
+    let path =
+        path.as_ref().ok_or_else(|| format!("encrypted connections need {name}: a file in PEM format"))?;
+    Ok(config.path_of(path))
+}
+
+fn authorities(path: &Path) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    for certificate in pem::certificates("tls-ca-cert-file", path)? {
+        roots.add(certificate).map_err(|error| format!("tls-ca-cert-file {}: {error}", path.display()))?;
+    }
+    Ok(roots)
+}

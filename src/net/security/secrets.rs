@@ -1,0 +1,161 @@
+//! Where secrets come from beside the configuration, and where they must not go: lists of processes and core dumps.
+//!
+//! A file that is named for a secret wins over the environment, and the environment over the configuration. CONFIG REWRITE
+//! writes neither of the two.
+
+use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+use crate::config::{Configuration, Setting, SettingSet};
+use crate::net::process::os_text;
+use crate::net::server::Server;
+use crate::types::text::{self, TextError};
+
+/// The secrets, the variables that may hold them, and what they must be like.
+const SECRETS: [(Setting, &str, &str); 2] = [
+    (Setting::RequirePass, "DISQUE_REQUIREPASS", PASSWORD),
+    (Setting::ClusterSecret, "DISQUE_CLUSTER_SECRET", "one or two secrets of 16 to 512 characters"),
+];
+const PASSWORD: &str = "a password of 1 to 512 bytes";
+
+/// Takes the secrets of the environment and of `requirepass-file`, and keeps them out of core dumps.
+pub(in crate::net) fn take(config: &mut Configuration) -> Result<(), String> {
+    if !config.core_dumps {
+        forbid_core_dumps();
+    }
+    for (parameter, variable, expected) in SECRETS {
+        if is_on_command_line(parameter) {
+            tracing::warn!(
+                parameter = parameter.name(),
+                variable,
+                "every user of this machine can read a secret on the command line"
+            );
+        }
+        if std::env::var_os(variable).is_some_and(|value| !set(config, parameter, value.as_bytes())) {
+            return Err(format!("{variable} must hold {expected}"));
+        }
+    }
+    if config.requirepass.bytes().is_some_and(|password| std::str::from_utf8(password).is_err()) {
+        tracing::warn!("requirepass is not UTF-8; clients may encode it differently");
+    }
+    read_password(config)
+}
+
+fn is_on_command_line(parameter: Setting) -> bool {
+    let option = format!("--{}", parameter.name());
+    std::env::args_os().any(|word| {
+        word.to_string_lossy().split(['=', ' ']).next().is_some_and(|name| name.eq_ignore_ascii_case(&option))
+    })
+}
+
+/// False if the value is none. An empty one is a secret that did not arrive, and must not open the server.
+fn set(config: &mut Configuration, parameter: Setting, value: &[u8]) -> bool {
+    !value.is_empty() && config.set(parameter.name().as_bytes(), value).is_ok()
+}
+
+fn read_password(config: &mut Configuration) -> Result<(), String> {
+    let Some(path) = config.requirepass_file.as_ref().map(|path| config.path_of(path)) else { return Ok(()) };
+    let why = match std::fs::read(&path).and_then(|bytes| Ok(password_in(&bytes)?)) {
+        Ok(password) if set(config, Setting::RequirePass, &password) => {
+            let is_odd = |character: char| character.is_control() || text::is_unusual_space(character);
+            if std::str::from_utf8(&password)
+                .map_or(true, |text| text.contains(is_odd) || text.starts_with(' '))
+            {
+                tracing::warn!(
+                    path = %path.display(),
+                    "the password in requirepass-file has several lines, a leading space, an invisible character or bytes \
+                     that are not UTF-8; clients must send all of it"
+                );
+            }
+            return Ok(());
+        }
+        Ok(_) => format!("must hold {PASSWORD}"),
+        Err(error) => os_text(&error),
+    };
+    Err(format!("requirepass-file {}: {why}", path.display()))
+}
+
+/// The content of a password file, without surrounding line endings and trailing spaces.
+fn password_in(file: &[u8]) -> Result<Vec<u8>, TextError> {
+    let decoded = text::decode(file)?;
+    // A CR among random bytes is no line ending.
+    if std::str::from_utf8(&decoded).is_err() {
+        return Ok(decoded.trim_ascii_end().to_vec());
+    }
+    let lines: Vec<&[u8]> = text::lines(&decoded).skip_while(|line| line.trim_ascii().is_empty()).collect();
+    Ok(lines.join(&b'\n').trim_ascii_end().to_vec())
+}
+
+/// Refuses to change a secret by CONFIG SET while a file holds it, since the next SIGHUP or start would undo the change.
+pub(in crate::net) fn check_change(config: &Configuration, changed: SettingSet) -> Result<(), String> {
+    let files = [
+        (Setting::RequirePassFile, &config.requirepass_file),
+        (Setting::ClusterSecretFile, &config.cluster_secret_file),
+    ];
+    for ((parameter, variable, _), (file_parameter, file)) in SECRETS.into_iter().zip(files) {
+        let name = parameter.name();
+        match file {
+            _ if !changed.contains(parameter) => {}
+            Some(path) => {
+                let (file, path) = (file_parameter.name(), config.path_of(path));
+                return Err(format!(
+                    "{name} is read from {file} {}; change that file and send SIGHUP",
+                    path.display()
+                ));
+            }
+            None if std::env::var_os(variable).is_some() => {
+                tracing::warn!(
+                    "{variable} replaces the new {name} at the next start; change that variable too"
+                );
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+fn forbid_core_dumps() {
+    if let Err(error) =
+        getrlimit(Resource::RLIMIT_CORE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_CORE, 0, hard))
+    {
+        tracing::debug!(%error, "cannot limit core dumps");
+    }
+    // Linux ignores the limit if a program collects the dumps. This leaves all memory out of them; other systems lack the file.
+    let _ = std::fs::write("/proc/self/coredump_filter", "0");
+}
+
+impl Server {
+    /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
+    pub(in crate::net) fn read_files_again(&mut self) {
+        match self.operator.log.reopen() {
+            Ok(()) => tracing::info!("log file opened again"),
+            Err(error) => tracing::error!(%error, "cannot open the log file again"),
+        }
+        if let Err(error) = self.open_audit_log() {
+            tracing::error!(%error, "the audit log cannot be opened again");
+        }
+        if let Err(error) = self.read_password_again() {
+            tracing::error!(%error, "the password stays as it was");
+        }
+        if let Err(error) = self.seal_links(&self.config.clone()) {
+            tracing::error!(%error, "the secret of the cluster stays as it was");
+        }
+        match self.load_certificates(&self.config.clone()) {
+            Ok(()) => {}
+            Err(error) => {
+                tracing::error!(%error, "encrypted connections keep the certificates that they had")
+            }
+        }
+    }
+
+    fn read_password_again(&mut self) -> Result<(), String> {
+        let earlier = self.config.requirepass.clone();
+        read_password(&mut self.config)?;
+        if self.config.requirepass != earlier {
+            self.rights_changed(&Arc::clone(self.users.default_user()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,158 @@
+//! CONFIG: telling, changing and storing the parameters.
+
+use std::io;
+use std::path::Path;
+
+use crate::config::{Configuration, SetError, Setting, SettingSet};
+use crate::engine::internal::{Control, Input};
+use crate::net::connections::client_budget;
+use crate::net::process::{self, os_text};
+use crate::net::server::Server;
+use crate::net::storage::Purpose;
+use crate::net::{durable, secrets};
+use crate::resp::Value;
+use crate::types::Args;
+
+/// Parameters that only mean something together: a key without its certificate is none.
+const TLS: [Setting; 7] = [
+    Setting::TlsCluster,
+    Setting::TlsHttp,
+    Setting::TlsCertFile,
+    Setting::TlsKeyFile,
+    Setting::TlsCaCertFile,
+    Setting::TlsAuthClients,
+    Setting::TlsProtocols,
+];
+const SEAL: [Setting; 4] =
+    [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
+
+impl Server {
+    pub(in crate::net) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
+        let word = args.at(1).to_ascii_lowercase();
+        match (word.as_slice(), args.len()) {
+            (b"get", 3..) => {
+                let pairs = self.config.get_all(args.iter().skip(2)).into_iter();
+                let pairs = pairs.map(|(name, value)| (Value::bulk(name), Value::Bulk(value))).collect();
+                self.reply(slot, Value::Map(pairs));
+            }
+            (b"set", 4..) if args.len().is_multiple_of(2) => {
+                let words: Vec<&[u8]> = args.iter().skip(2).collect();
+                match self.config_set(words.as_chunks().0) {
+                    Ok(()) => self.reply_ok(slot),
+                    Err(error) => self.refuse(slot, format!("ERR {error}").as_bytes()),
+                }
+            }
+            (b"resetstat", 2) => {
+                self.operator.reset_stats();
+                self.bus.traffic.reset();
+                self.reply_ok(slot);
+            }
+            (b"rewrite", 2) => match self.config_rewrite() {
+                Ok(()) => self.reply_ok(slot),
+                Err(text) => self.refuse(slot, format!("ERR {text}").as_bytes()),
+            },
+            (b"get" | b"set" | b"resetstat" | b"rewrite", _) => {
+                self.refuse(slot, &[b"ERR Wrong number of arguments for CONFIG ", args.at(1)].concat());
+            }
+            _ => self.refuse(slot, b"ERR CONFIG subcommand must be one of GET, SET, RESETSTAT, REWRITE"),
+        }
+    }
+
+    /// Tries the changes on a copy, so that values that are none, or one that cannot be applied, leave everything as it
+    /// was. The system may refuse the second of two changes after the first: then the first holds.
+    fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
+        let mut changed = self.config.clone();
+        let mut parameters = SettingSet::default();
+        for [name, value] in pairs {
+            parameters.insert(changed.set(name, value)?);
+        }
+        secrets::check_change(&changed, parameters).map_err(|reason| SetError::SecretFile { reason })?;
+        let concerned = |those: &[Setting]| those.iter().any(|one| parameters.contains(*one));
+        if concerned(&TLS) {
+            self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
+        }
+        if concerned(&SEAL) {
+            self.seal_links(&changed).map_err(|reason| SetError::SecretFile { reason })?;
+        }
+        pairs.iter().try_for_each(|[name, value]| self.config_set_one(name, value))
+    }
+
+    fn config_set_one(&mut self, name: &[u8], value: &[u8]) -> Result<(), SetError> {
+        let mut changed = self.config.clone();
+        let parameter = changed.set(name, value)?;
+        self.try_apply(parameter, &changed)?;
+        let engine = changed.engine();
+        let tell_engine = engine != self.config.engine();
+        self.config = changed;
+        self.operator.changed.insert(parameter);
+        self.operator.configure(&self.config);
+        self.guard.budget = client_budget(&self.config);
+        self.effects.set_reply_limit(self.guard.budget);
+        if parameter == Setting::MaxMemory {
+            process::warn_of_memory_limit(self.config.maxmemory.0);
+        }
+        self.configure_http();
+        if parameter == Setting::RequirePass && self.operator.has_users {
+            self.rights_changed(&self.users.default_user().clone());
+        }
+        self.change_sync_policy();
+        if tell_engine {
+            self.step(Input::Control(Control::Settings(engine)), u32::MAX);
+        }
+        tracing::info!(parameter = parameter.name(), "configuration changed");
+        Ok(())
+    }
+
+    /// The changes that the system may refuse.
+    fn try_apply(&mut self, parameter: Setting, changed: &Configuration) -> Result<(), SetError> {
+        match parameter {
+            Setting::Dir => std::env::set_current_dir(changed.dir.path())
+                .map_err(|error| SetError::ChangingDirectory { reason: os_text(&error) }),
+            Setting::MaxClients => match process::reserve_descriptors(changed.maxclients) {
+                Ok(granted) if granted >= changed.maxclients => Ok(()),
+                Ok(possible) => Err(SetError::TooManyClients { possible }),
+                Err(_) => Err(SetError::TooManyClients { possible: self.config.maxclients }),
+            },
+            Setting::AppendOnly => self.switch_file(changed),
+            Setting::LogLevel => {
+                self.operator.log.set_level(changed.loglevel);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn switch_file(&mut self, changed: &Configuration) -> Result<(), SetError> {
+        if !changed.appendonly {
+            self.turn_off_file();
+            return Ok(());
+        }
+        self.turn_on_file(Purpose::ToStay).map_err(|error| {
+            tracing::error!(%error, "the append-only file cannot be turned on");
+            SetError::AppendOnly
+        })
+    }
+
+    pub(in crate::net) fn config_rewrite(&mut self) -> Result<(), String> {
+        let Some(path) = self.operator.config_path.clone() else {
+            return Err("The server is running without a config file".to_owned());
+        };
+        self.rewrite_file(&path).map_err(|error| {
+            tracing::warn!(%error, path = %path.display(), "CONFIG REWRITE failed");
+            format!("Rewriting config file: {}", os_text(&error))
+        })?;
+        tracing::info!("CONFIG REWRITE executed with success.");
+        Ok(())
+    }
+
+    fn rewrite_file(&self, path: &Path) -> io::Result<()> {
+        let old = match std::fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            read => read?,
+        };
+        // A file that cannot be decoded is not rewritten.
+        crate::types::text::decode(&old)?;
+        let new = self.config.rewrite(&old, self.operator.changed);
+        if new == old { Ok(()) } else { durable::update(path, &new) }
+    }
+}

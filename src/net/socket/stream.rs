@@ -1,0 +1,165 @@
+//! The byte stream to one client, whatever kind of socket it is.
+
+use std::io::{self, IoSlice, Read, Write};
+use std::net::{IpAddr, Shutdown};
+use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
+use std::time::Duration;
+
+use mio::event::Source;
+use mio::net::{TcpStream, UnixStream};
+use mio::{Interest, Registry, Token};
+use socket2::{SockRef, TcpKeepalive};
+
+use super::tls::TlsStream;
+
+/// A connected socket.
+#[derive(Debug)]
+pub(crate) enum Stream {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+    Tls(Box<TlsStream>),
+}
+
+impl Stream {
+    /// Watches for both directions at once: readiness is edge-triggered, so a socket that is merely writable
+    /// wakes nobody, and nothing needs to be registered anew when output is held up.
+    pub(crate) fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        match self {
+            Stream::Tcp(stream) => stream.register(registry, token, interest),
+            Stream::Unix(stream) => stream.register(registry, token, interest),
+            Stream::Tls(stream) => {
+                stream.slot = token.0 as u32;
+                stream.socket.register(registry, token, interest)
+            }
+        }
+    }
+
+    pub(crate) fn deregister(&mut self, registry: &Registry) -> io::Result<()> {
+        match self {
+            Stream::Tcp(stream) => stream.deregister(registry),
+            Stream::Unix(stream) => stream.deregister(registry),
+            Stream::Tls(stream) => stream.socket.deregister(registry),
+        }
+    }
+
+    /// First probe after `idle`, then every third of it, three probes. What the other machine does not accept within
+    /// the same time ends the connection, too: while something is on its way, the system sends no probes.
+    pub(crate) fn keep_alive(&self, idle: Duration) -> io::Result<()> {
+        let Some(stream) = self.tcp() else { return Ok(()) };
+        let interval = (idle / 3).max(Duration::from_secs(1));
+        let probes = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3);
+        let fd = stream.as_fd();
+        let socket = SockRef::from(&fd);
+        socket.set_tcp_keepalive(&probes)?;
+        #[cfg(target_os = "linux")]
+        socket.set_tcp_user_timeout(Some(idle + interval * 3))?;
+        Ok(())
+    }
+
+    /// Whether the other end is on another machine, or came by an address that others can use.
+    pub(crate) fn is_from_outside(&self) -> bool {
+        let peer = self.tcp().and_then(|stream| stream.peer_addr().ok());
+        peer.is_some_and(|addr| !addr.ip().to_canonical().is_loopback())
+    }
+
+    /// Whether the system still keeps the connection up, in one direction at least.
+    pub(crate) fn is_connected(&self) -> bool {
+        // What was written to a Unix socket lies at the other end already.
+        self.tcp().is_some_and(|stream| stream.peer_addr().is_ok())
+    }
+
+    /// What went wrong with the connection, and was not told yet.
+    pub(crate) fn take_error(&self) -> Option<io::Error> {
+        match self {
+            Stream::Tcp(stream) => stream.take_error().ok().flatten(),
+            Stream::Unix(stream) => stream.take_error().ok().flatten(),
+            Stream::Tls(stream) => stream.socket.take_error().ok().flatten(),
+        }
+    }
+
+    pub(crate) fn shutdown(&mut self, how: Shutdown) -> io::Result<()> {
+        match self {
+            Stream::Tcp(stream) => stream.shutdown(how),
+            Stream::Unix(stream) => stream.shutdown(how),
+            Stream::Tls(stream) => {
+                stream.say_end();
+                stream.socket.shutdown(how)
+            }
+        }
+    }
+
+    pub(crate) fn is_unix(&self) -> bool {
+        matches!(self, Stream::Unix(_))
+    }
+
+    pub(crate) fn fd(&self) -> RawFd {
+        match self {
+            Stream::Tcp(stream) => stream.as_raw_fd(),
+            Stream::Unix(stream) => stream.as_raw_fd(),
+            Stream::Tls(stream) => stream.socket.as_raw_fd(),
+        }
+    }
+
+    /// The address at which this client reached us.
+    pub(crate) fn local_ip(&self) -> Option<IpAddr> {
+        self.tcp().and_then(|stream| stream.local_addr().ok()).map(|addr| addr.ip().to_canonical())
+    }
+
+    fn tcp(&self) -> Option<&TcpStream> {
+        match self {
+            Stream::Tcp(stream) => Some(stream),
+            Stream::Tls(stream) => Some(&stream.socket),
+            Stream::Unix(_) => None,
+        }
+    }
+
+    /// Whether something that was written has not reached the socket yet, as only encrypted connections have it.
+    pub(crate) fn has_unsent(&self) -> bool {
+        matches!(self, Stream::Tls(stream) if stream.has_unsent())
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Stream::Tcp(stream) => stream.read(buf),
+            Stream::Unix(stream) => stream.read(buf),
+            Stream::Tls(stream) => stream.read(buf),
+        }
+    }
+
+    fn read_to_end(&mut self, buf: &mut Vec<u8>) -> io::Result<usize> {
+        match self {
+            Stream::Tcp(stream) => stream.read_to_end(buf),
+            Stream::Unix(stream) => stream.read_to_end(buf),
+            Stream::Tls(stream) => stream.read_to_end(buf),
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        match self {
+            Stream::Tcp(stream) => stream.write(buf),
+            Stream::Unix(stream) => stream.write(buf),
+            Stream::Tls(stream) => stream.write(buf),
+        }
+    }
+
+    fn write_vectored(&mut self, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self {
+            Stream::Tcp(stream) => stream.write_vectored(bufs),
+            Stream::Unix(stream) => stream.write_vectored(bufs),
+            Stream::Tls(stream) => stream.write_vectored(bufs),
+        }
+    }
+
+    /// Hands on what [`Stream::has_unsent`] tells of.
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Stream::Tls(stream) => stream.send(),
+            Stream::Tcp(_) | Stream::Unix(_) => Ok(()),
+        }
+    }
+}

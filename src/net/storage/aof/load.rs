@@ -1,0 +1,227 @@
+//! Loading the file at the start, in slices between which clients are told that they must wait.
+
+use std::time::{Duration, Instant};
+
+use super::{AofError, OpenFile, lock, origin, place, policy, segments, unloaded};
+use crate::admin::Loading;
+use crate::aof::{LoadError, Loader, MissingFile, Names, Record, Step};
+use crate::config::{Configuration, Setting};
+use crate::disk::{Lock, OsFiles};
+use crate::engine::internal::{Control, Engine, Input};
+use crate::engine::{Persistence, Requeueing};
+use crate::net::server::Server;
+use crate::net::{peers, tokens};
+use crate::types::{UnixMillis, counted, size_text};
+
+/// How long one slice may take. Clients that ask meanwhile wait so long for an answer that says no.
+const SLICE: Duration = Duration::from_millis(20);
+/// How much is read between two looks at the clock.
+const STEP: usize = 1 << 20;
+
+/// How often the log tells how far it is.
+const PROGRESS: Duration = Duration::from_secs(5);
+
+/// A file that is being loaded.
+pub(crate) struct Load {
+    loader: Loader<OsFiles>,
+    files: OsFiles,
+    names: Names,
+    has_begun: bool,
+    /// A segment has lost bodies whose jobs may not have ended.
+    has_lost_bodies: bool,
+    lock: Lock,
+    started: UnixMillis,
+    begin: Instant,
+    /// When the log last told how far it is.
+    told: Instant,
+}
+
+impl Load {
+    /// Finds the files that a configuration asks for, or those at a fixed place; `None` if none are to be loaded.
+    pub(crate) fn open(
+        config: &Configuration,
+        fixed: Option<(OsFiles, Names)>,
+        now: UnixMillis,
+    ) -> Result<Option<Load>, AofError> {
+        if !config.appendonly && !config.aof_enqueue_jobs_once {
+            unloaded::warn_of_unloaded(config);
+            return Ok(None);
+        }
+        let (files, names) = fixed.map_or_else(|| place(config), Ok)?;
+        let lock = lock(&files, &names)?;
+        let loader = Loader::new(files.clone(), names.clone()).map_err(AofError::Load)?;
+        if !config.appendonly && loader.files().is_empty() {
+            return Err(AofError::Nothing { name: names.rc1() });
+        }
+        if loader.files().is_empty() {
+            unloaded::warn_of_unloaded(config);
+        }
+        let begin = Instant::now();
+        Ok(Some(Load {
+            loader,
+            files,
+            names,
+            has_begun: false,
+            has_lost_bodies: false,
+            lock,
+            started: now,
+            begin,
+            told: begin,
+        }))
+    }
+
+    /// What INFO tells.
+    pub(in crate::net) fn facts(&self) -> Loading {
+        let summary = self.loader.summary();
+        Loading { started: self.started, total_bytes: summary.bytes, loaded_bytes: summary.bytes_read }
+    }
+
+    fn slice(&mut self, restore: &mut impl FnMut(Record<'_>)) -> Result<Step, LoadError> {
+        let begin = Instant::now();
+        while begin.elapsed() < SLICE {
+            if self.loader.step(STEP, restore)? == Step::Done {
+                return Ok(Step::Done);
+            }
+        }
+        self.tell_progress();
+        Ok(Step::More)
+    }
+
+    fn tell_progress(&mut self) {
+        if self.told.elapsed() < PROGRESS {
+            return;
+        }
+        self.told = Instant::now();
+        let summary = self.loader.summary();
+        let (read, all) = (size_text(summary.bytes_read), size_text(summary.bytes));
+        tracing::info!("loading the append-only file: {read} of {all}; clients must wait");
+    }
+
+    /// Whether records are missing that somebody may have been told of.
+    fn is_incomplete(&self) -> bool {
+        let summary = self.loader.summary();
+        summary.damage_count > 0 || !summary.tails.is_empty() || self.has_lost_bodies
+    }
+
+    /// Refuses to start without a segment: it may only have been left behind, and deliveries of its jobs would fail.
+    fn check_segments(&self, engine: &Engine) -> Result<(), AofError> {
+        let Some(first) = engine.segments().missing().next() else {
+            return segments::check_contents(&mut self.files.clone(), &self.names, engine);
+        };
+        tracing::error!(
+            segments = engine.segments().missing().count(),
+            "files with the bodies of jobs are missing; put them back, or drop their jobs with disque-check-aof --fix"
+        );
+        let needed_by = self.loader.files().last().cloned().unwrap_or_default();
+        Err(AofError::Load(LoadError::Missing(MissingFile { name: self.names.segment(first), needed_by })))
+    }
+
+    /// Logs damaged places as errors, since jobs may be missing.
+    fn complain(&self) {
+        let summary = self.loader.summary();
+        for damage in &summary.damages {
+            tracing::error!("the append-only file is damaged, and this was skipped: {damage}");
+        }
+        if summary.damage_count > 0 {
+            tracing::error!(
+                places = summary.damage_count,
+                "jobs of this node may be missing; other nodes are asked for those of which they hold copies, and \
+                 BGREWRITEAOF writes the file anew without the damage"
+            );
+        }
+        if summary.unknown > 0 {
+            tracing::warn!(records = summary.unknown, "records of a later version were skipped");
+        }
+        for tail in &summary.tails {
+            tracing::warn!(
+                file = tail.file,
+                at = tail.at,
+                bytes = tail.len,
+                "!!! Warning: short read while loading the AOF file !!!"
+            );
+        }
+    }
+}
+
+impl Server {
+    /// Loads for a while; when all is loaded, the server begins its work.
+    pub(in crate::net) fn load_on(&mut self) -> Result<(), AofError> {
+        let Some(load) = &mut self.aof.load else { return Ok(()) };
+        let engine = &mut self.engine;
+        if !std::mem::replace(&mut load.has_begun, true) {
+            self.spill.open((load.files.clone(), load.names.clone()), engine, &self.waker)?;
+            load.has_lost_bodies =
+                segments::note_emptied(&mut load.files, &load.names, engine).map_err(AofError::Io)?;
+        }
+        let step = load.slice(&mut |record| engine.restore(record)).map_err(AofError::Load)?;
+        if step == Step::More {
+            return Ok(());
+        }
+        let load = self.aof.load.take().expect("it was just there");
+        load.complain();
+        load.check_segments(&self.engine)?;
+        let requeueing = if self.config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
+        self.now = self.clock.tick();
+        let queued = self.engine.finish_restore(self.now, requeueing);
+        tracing::info!(
+            "append-only file loaded: {} with {}, {queued} of them queued, in {:.1} s",
+            size_text(load.loader.summary().bytes_read),
+            counted(self.engine.job_count(), "job", "jobs"),
+            load.begin.elapsed().as_secs_f64()
+        );
+        // The bus opens after the file is loaded. When the file is loaded again, the bus is open already.
+        if !std::mem::replace(&mut self.hears_peers, true) {
+            let registry = self.poll.registry();
+            peers::register(&mut self.bus_listeners, registry, tokens::bus_listener).map_err(AofError::Io)?;
+        }
+        let incomplete = load.is_incomplete();
+        if self.config.appendonly {
+            self.go_on_writing(*load)?;
+        } else {
+            self.note_known_files();
+        }
+        // If the file cannot be written on, the next start is to queue everything again.
+        self.end_of_enqueue_once();
+        if incomplete {
+            self.step(Input::Control(Control::RecordsLost), u32::MAX);
+        }
+        self.follow_barrier();
+        crate::net::announce(self);
+        Ok(())
+    }
+
+    fn go_on_writing(&mut self, load: Load) -> Result<(), AofError> {
+        let truncated = load.loader.summary().tails.first().map(|tail| tail.at);
+        let is_damaged = load.loader.summary().damage_count > 0;
+        let origin = origin(self.engine.me(), self.now)?;
+        let ready = load.loader.finish(self.config.aof_load_truncated, origin).map_err(AofError::Load)?;
+        if let Some(at) = truncated {
+            tracing::warn!("!!! Truncating the AOF at offset {at} !!!");
+            tracing::warn!("AOF loaded anyway because aof-load-truncated is enabled");
+        }
+        let policy = policy(self.config.appendfsync);
+        let mut file = OpenFile::start(ready, load.files, policy, load.lock, &self.waker)?;
+        let has_skipped = self.engine.segments_mut().take_skipped_references();
+        if (has_skipped || is_damaged) && self.engine.segments().exist() {
+            file.keeps_segments = true;
+            file.rewrites.ask();
+        }
+        self.aof.file = Some(Box::new(file));
+        self.step(Input::Control(Control::Persist(Persistence::On)), u32::MAX);
+        Ok(())
+    }
+
+    /// `aof-enqueue-jobs-once` turns itself off, in the file too.
+    fn end_of_enqueue_once(&mut self) {
+        if !self.config.aof_enqueue_jobs_once {
+            return;
+        }
+        self.config.aof_enqueue_jobs_once = false;
+        self.operator.changed.insert(Setting::AofEnqueueJobsOnce);
+        if self.operator.config_path.is_some()
+            && let Err(error) = self.config_rewrite()
+        {
+            tracing::error!(error, "aof-enqueue-jobs-once could not be turned off in the configuration file");
+        }
+    }
+}

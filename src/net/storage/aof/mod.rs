@@ -1,0 +1,297 @@
+//! The append-only file as the loop sees it: records to append, replies that wait for them, and its state.
+//!
+//! Nothing here waits for the disk but turning the file on and off (BGREWRITEAOF without a file does both), DEBUG LOADAOF,
+//! and the end of the server.
+
+mod control;
+mod gate;
+mod load;
+mod references;
+mod rewrite;
+mod segments;
+mod unloaded;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use mio::Waker;
+use rand::TryRng as _;
+use rand::rngs::SysRng;
+
+use crate::admin::{AofDetails, AofFacts, AofState};
+use crate::aof::{
+    Chain, Failure, FileHeader, FileLayer as _, HEADER_LEN, Journal, LoadError, Names, Origin, Ready,
+    Rewriter, Seq, SyncPolicy,
+};
+use crate::config::{Configuration, Fsync};
+use crate::disk::{Disk, Lock, LockError, OsFiles, Wake};
+use crate::engine::internal::Engine;
+use crate::net::process::os_text;
+use crate::types::{NodeId, UnixMillis};
+use gate::HeldMessage;
+use rewrite::Rewrites;
+
+pub(in crate::net) use control::Purpose;
+pub(crate) use load::Load;
+pub(in crate::net) use references::References;
+
+/// The file, or its absence.
+#[derive(Default)]
+pub(crate) struct Aof {
+    pub(in crate::net) file: Option<Box<OpenFile>>,
+    /// What is being loaded.
+    pub(in crate::net) load: Option<Box<Load>>,
+    /// Slots of clients whose output waits for the disk.
+    held: Vec<u32>,
+    /// Messages to other nodes that wait for it: as safe as `appendfsync` says, and on the disk.
+    held_messages: [VecDeque<HeldMessage>; 2],
+    /// How many milliseconds the wall clock was ahead of the engine's time when the engine was told.
+    wall_ahead: i64,
+    /// Files that this process has loaded or written, as it has left them.
+    known: unloaded::Records,
+}
+
+/// A file that is written.
+pub(in crate::net) struct OpenFile {
+    disk: Disk<OsFiles>,
+    journal: Journal,
+    policy: SyncPolicy,
+    /// The last position that was handed over.
+    submitted: Seq,
+    /// Somebody waits until this much is on the disk, whatever the policy.
+    sync_wanted: Seq,
+    /// A sync up to here was asked for so that segments can be deleted.
+    sync_asked: Seq,
+    /// The records of the log may refer to segments, and no rewrite is about to change that.
+    allows_references: bool,
+    /// Loading has skipped records, so the files may refer to segments that the engine takes for unused.
+    keeps_segments: bool,
+    /// Whether it cannot be written at the moment, and why.
+    failure: Option<Failure>,
+    rewrites: Rewrites,
+    /// It was turned on, and the base of the jobs of that moment is not finished yet.
+    awaits_base: bool,
+    /// It is written once, by BGREWRITEAOF, and turned off again.
+    once: bool,
+    /// Bytes of the files besides the log at hand.
+    earlier_bytes: u64,
+    /// What was wrong with them when they were loaded.
+    load_damages: u64,
+    load_cut_bytes: u64,
+    _lock: Lock,
+}
+
+/// Why the file cannot be used.
+#[derive(Debug)]
+pub enum AofError {
+    /// Another process uses it, or its directory cannot be written.
+    Lock(LockError),
+    /// It cannot be read or made.
+    Load(LoadError),
+    /// The system refuses something else.
+    Io(io::Error),
+    /// There is none, and it was to be loaded.
+    Nothing {
+        /// What was looked for.
+        name: String,
+    },
+}
+
+impl fmt::Display for AofError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AofError::Lock(error) => error.fmt(f),
+            AofError::Load(error) => error.fmt(f),
+            AofError::Io(error) => write!(f, "the append-only file: {}", os_text(error)),
+            AofError::Nothing { name } => {
+                write!(f, "Fatal error: can't open the append log file for reading: there is no {name}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for AofError {}
+
+/// Names and directory of the files that a configuration asks for.
+pub(in crate::net) fn place(config: &Configuration) -> Result<(OsFiles, Names), AofError> {
+    let name = config.appendfilename.path().to_string_lossy().into_owned();
+    let dir = config.path_of(Path::new("."));
+    Ok((OsFiles::new(&dir).map_err(AofError::Io)?, Names::new(&name)))
+}
+
+pub(in crate::net) fn lock(files: &OsFiles, names: &Names) -> Result<Lock, AofError> {
+    Lock::take(&files.path(&names.lock())).map_err(AofError::Lock)
+}
+
+/// What a new file says of itself.
+pub(in crate::net) fn origin(node: NodeId, created: UnixMillis) -> Result<Origin, AofError> {
+    let mut salt = [0; 8];
+    SysRng.try_fill_bytes(&mut salt).map_err(|error| AofError::Io(io::Error::other(error)))?;
+    Ok(Origin { created, node, salt: u64::from_le_bytes(salt) })
+}
+
+/// How threads wake the loop.
+pub(in crate::net) fn wake(waker: &Arc<Waker>) -> Wake {
+    let waker = Arc::clone(waker);
+    Box::new(move || {
+        if let Err(error) = waker.wake() {
+            tracing::error!(%error, "cannot wake the event loop");
+        }
+    })
+}
+
+pub(in crate::net) fn policy(fsync: Fsync) -> SyncPolicy {
+    match fsync {
+        Fsync::Always => SyncPolicy::Always,
+        Fsync::EverySecond => SyncPolicy::EverySecond,
+        Fsync::No => SyncPolicy::No,
+    }
+}
+
+impl OpenFile {
+    /// Starts to write on where loading has ended.
+    pub(in crate::net) fn start(
+        ready: Ready<OsFiles>,
+        files: OsFiles,
+        policy: SyncPolicy,
+        lock: Lock,
+        waker: &Arc<Waker>,
+    ) -> Result<OpenFile, AofError> {
+        let (salt, log, rewriter) = (ready.salt, ready.log, ready.rewriter);
+        let load_cut_bytes = ready.summary.tails.iter().map(|tail| tail.len).sum::<u64>();
+        let total = ready.summary.bytes - load_cut_bytes;
+        let (number, size) = (log.number, log.size);
+        let mut header = [0; HEADER_LEN];
+        log.file.read_exact_at(&mut header, 0).map_err(AofError::Io)?;
+        let allows_references = FileHeader::allows_references(&header);
+        let disk = Disk::start(files, log, rewriter, policy, wake(waker)).map_err(AofError::Io)?;
+        Ok(OpenFile {
+            disk,
+            journal: Journal::new(salt, size),
+            policy,
+            submitted: Seq(0),
+            sync_wanted: Seq(0),
+            sync_asked: Seq(0),
+            allows_references,
+            keeps_segments: false,
+            failure: None,
+            rewrites: Rewrites::new(number + 1, total.max(1)),
+            awaits_base: false,
+            once: false,
+            earlier_bytes: total.saturating_sub(size),
+            load_damages: ready.summary.damage_count,
+            load_cut_bytes,
+            _lock: lock,
+        })
+    }
+
+    /// Makes a file beside existing ones, and asks for a rewrite, since none of the files has the jobs of this process.
+    pub(in crate::net) fn turn_on(
+        config: &Configuration,
+        (mut files, names): (OsFiles, Names),
+        engine: &Engine,
+        now: UnixMillis,
+        waker: &Arc<Waker>,
+    ) -> Result<OpenFile, AofError> {
+        let lock = lock(&files, &names)?;
+        let listed = files.list().map_err(AofError::Io)?;
+        let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
+        let number = chain.logs.last().map_or(1, |last| last + 1);
+        let mut rewriter = Rewriter::new(files.clone(), names.clone(), &chain);
+        rewriter.allow_references(engine.segments().exist());
+        let origin = origin(engine.me(), now)?;
+        let log = rewriter
+            .make_log(number, origin)
+            .map_err(|failure| AofError::Load(LoadError::Io { file: names.log(number), failure }))?;
+        let ready =
+            Ready { log, salt: origin.salt, rewriter, summary: Default::default(), chain: Chain::default() };
+        let mut file = OpenFile::start(ready, files, policy(config.appendfsync), lock, waker)?;
+        file.awaits_base = true;
+        file.rewrites.ask();
+        Ok(file)
+    }
+
+    /// Changes when it is synced.
+    pub(in crate::net) fn set_policy(&mut self, policy: SyncPolicy) {
+        if self.policy != policy {
+            self.policy = policy;
+            self.disk.set_policy(policy);
+        }
+    }
+
+    /// Takes over the state of the writer. True if the file became writable, or ceased to be.
+    fn update(&mut self) -> bool {
+        let Some(status) = self.disk.changed_status() else { return false };
+        if status.health.needs_rewrite(self.rewrites.running().is_some()) {
+            self.rewrites.ask();
+        }
+        let failure = status.health.failure().cloned();
+        match (&self.failure, &failure) {
+            (None, Some(Failure { call, reason, .. })) => {
+                tracing::error!(
+                    call,
+                    reason,
+                    "Error writing to the AOF file; new jobs are refused until it can be written"
+                );
+            }
+            (Some(_), None) => tracing::warn!("AOF write error looks solved, new jobs are accepted again"),
+            _ => {}
+        }
+        let changed = self.failure.is_some() != failure.is_some();
+        self.failure = failure;
+        changed
+    }
+
+    /// How long all files are with what is framed so far. The writer may not have come to the log that was begun last, so it
+    /// is not asked.
+    fn size(&self) -> u64 {
+        self.earlier_bytes + self.journal.log_size()
+    }
+
+    /// What INFO tells.
+    fn facts(&self, now: UnixMillis) -> AofFacts {
+        let status = self.disk.status();
+        AofFacts {
+            state: if self.awaits_base { AofState::WaitRewrite } else { AofState::On },
+            last_write_failed: self.failure.is_some(),
+            details: AofDetails {
+                current_size: self.size(),
+                base_size: self.rewrites.base_size(),
+                pending_rewrite: self.rewrites.is_asked(),
+                buffer_length: self.journal.seq().0.saturating_sub(self.disk.written().0),
+                rewrite_buffer_length: self.disk.base_backlog() as u64,
+                pending_fsync: u64::from(status.syncing),
+                delayed_fsync: status.delayed_syncs,
+                load_damages: self.load_damages,
+                load_cut_bytes: self.load_cut_bytes,
+            },
+            ..self.rewrites.facts(now)
+        }
+    }
+}
+
+impl Aof {
+    /// Nothing is written before what there is, if any, is loaded.
+    pub(in crate::net) fn loading(load: Option<Load>) -> Aof {
+        Aof { load: load.map(Box::new), ..Aof::default() }
+    }
+
+    /// What INFO tells.
+    pub(in crate::net) fn facts(&self, now: UnixMillis) -> AofFacts {
+        self.file.as_ref().map_or_else(AofFacts::default, |file| file.facts(now))
+    }
+
+    /// Why new jobs are refused, if they are.
+    pub(in crate::net) fn failure(&self) -> Option<&str> {
+        Some(&self.file.as_ref()?.failure.as_ref()?.reason)
+    }
+
+    /// When a rewrite is to be considered again.
+    pub(in crate::net) fn next_rewrite(&self) -> Option<UnixMillis> {
+        self.file.as_ref().and_then(|file| file.rewrites.next_try(file.size()))
+    }
+}

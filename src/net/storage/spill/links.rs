@@ -1,0 +1,113 @@
+//! Messages to other nodes that wait for spilled bodies.
+//!
+//! Messages about jobs wait behind them, because the protocol relies on their order. Gossip passes, so that a slow disk does
+//! not look like a failed node. A link is closed if a body cannot be read, or takes too long: peers recover from a lost link,
+//! but not from one missing message.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::bus::internal::Message;
+use crate::engine::internal::{Effects, Input, Outgoing};
+use crate::engine::{LinkId, SendTo};
+use crate::net::connections::Hold;
+use crate::net::peers::Carrier;
+use crate::net::server::Server;
+use crate::types::{Millis, PendingBody, UnixMillis};
+
+/// How long a message may wait. Well below the time for which nodes remember that a job is over.
+const PATIENCE: Millis = Millis(10_000);
+
+#[derive(Debug)]
+struct Waiting {
+    message: Message<'static>,
+    bodies: Vec<PendingBody>,
+    /// The records that it must wait for afterwards.
+    hold: Option<Hold>,
+    since: UnixMillis,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct WaitingMessages(BTreeMap<LinkId, VecDeque<Waiting>>);
+
+impl WaitingMessages {
+    /// Takes a message if it must wait.
+    #[inline]
+    pub(in crate::net) fn take(
+        &mut self,
+        to: SendTo,
+        message: &Outgoing,
+        effects: &Effects,
+        hold: Hold,
+        now: UnixMillis,
+    ) -> bool {
+        (effects.needs_reads() || !self.0.is_empty()) && self.take_if_behind(to, message, effects, hold, now)
+    }
+
+    #[inline(never)]
+    fn take_if_behind(
+        &mut self,
+        to: SendTo,
+        outgoing: &Outgoing,
+        effects: &Effects,
+        hold: Hold,
+        now: UnixMillis,
+    ) -> bool {
+        let SendTo::Own(link) = to else { return false };
+        // Before the message is built: a read that completes in between is filled in once more.
+        let bodies = effects.missing_bodies(outgoing);
+        if bodies.is_empty() && (!self.0.contains_key(&link) || is_gossip(outgoing)) {
+            return false;
+        }
+        let hold = Some(hold).filter(|hold| !hold.is_none() && outgoing.is_promise());
+        let message = effects.message(outgoing).to_static();
+        self.0.entry(link).or_default().push_back(Waiting { message, bodies, hold, since: now });
+        true
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.0.values().filter_map(|queue| Some(queue.front()?.since + PATIENCE)).min()
+    }
+}
+
+fn is_gossip(outgoing: &Outgoing) -> bool {
+    let Outgoing::Other(message) = outgoing else { return false };
+    matches!(
+        **message,
+        Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } | Message::Fail { .. }
+    )
+}
+
+impl Server {
+    /// Sends the messages whose bodies have come.
+    pub(super) fn release_waiting_messages(&mut self) {
+        if self.spill.messages.0.is_empty() {
+            return;
+        }
+        let header = self.engine.header();
+        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
+        let mut broken = Vec::new();
+        self.spill.messages.0.retain(|link, queue| {
+            let is_ready = |first: &mut Waiting| first.bodies.iter().all(|body| body.bytes().is_some());
+            while let Some(Waiting { mut message, bodies, hold, .. }) = queue.pop_front_if(is_ready) {
+                message.fill_bodies(&bodies);
+                match hold {
+                    Some(hold) => self.aof.hold_back(hold, SendTo::Own(*link), &message),
+                    None if self.engine.is_withdrawn(&message) => {}
+                    None => self.bus.send(SendTo::Own(*link), &header, &message, by),
+                }
+            }
+            let Some(first) = queue.front() else { return false };
+            let is_broken =
+                first.since + PATIENCE <= by.now || first.bodies.iter().any(|body| body.failure().is_some());
+            if is_broken {
+                self.bus.close_link(*link, by);
+                broken.push(*link);
+            }
+            !is_broken
+        });
+        for link in broken {
+            tracing::warn!("closing a link between nodes: a spilled body for it could not be read in time");
+            self.step(Input::LinkDown { link }, u32::MAX);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Spilled bodies as the loop sees them. It never waits for a segment: threads write, read and delete them.
+//!
+//! * `writes.rs`: new segments, and producers that wait for them;
+//! * `reads.rs`: bodies for replies and for the engine, and reads that fail;
+//! * `links.rs`: messages to other nodes that wait for their bodies;
+//! * `reclaim.rs`: deleting segments.
+
+mod links;
+mod reads;
+mod reclaim;
+mod writes;
+
+use std::io;
+use std::sync::Arc;
+
+use mio::Waker;
+
+use super::aof::AofError;
+use crate::aof::{Names, list_segments};
+use crate::command::internal::refusal_text;
+use crate::disk::{OsFiles, Report, SegmentDisk};
+use crate::engine::internal::{Engine, Refusal};
+use crate::net::log_limit::LogLimit;
+use crate::net::server::Server;
+use crate::types::{SpillFacts, SpillState, UnixMillis};
+use links::WaitingMessages;
+use reads::Reads;
+use reclaim::Reclaim;
+use writes::Writes;
+
+#[derive(Default)]
+pub(crate) struct Spill {
+    /// The directory and the names of the append-only file, which the segments share.
+    place: Option<(OsFiles, Names)>,
+    /// `None` until there is a segment.
+    disk: Option<SegmentDisk>,
+    pub(in crate::net) writes: Writes,
+    pub(in crate::net) reads: Reads,
+    pub(in crate::net) messages: WaitingMessages,
+    reclaim: Reclaim,
+    log: LogLimit,
+}
+
+impl Spill {
+    /// The segments that jobs refer to cannot move, so the append-only file stays with them when `dir` changes.
+    pub(in crate::net) fn fixed_place(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
+        self.place.clone().filter(|_| engine.segments().exist())
+    }
+
+    /// The append-only file is about to be loaded or written here. Tells the engine of the segments that it does not know.
+    pub(in crate::net) fn open(
+        &mut self,
+        (mut files, names): (OsFiles, Names),
+        engine: &mut Engine,
+        waker: &Arc<Waker>,
+    ) -> Result<(), AofError> {
+        if !engine.segments().exist() {
+            self.disk = None;
+            for (number, size) in list_segments(&mut files, &names).map_err(AofError::Io)? {
+                engine.segments_mut().set_size(number, Some(size));
+            }
+        }
+        self.place = Some((files, names));
+        self.reclaim.forget_positions();
+        if engine.segments().exist() {
+            self.start_disk(waker).map_err(AofError::Io)?;
+        }
+        Ok(())
+    }
+
+    fn start_disk(&mut self, waker: &Arc<Waker>) -> io::Result<&SegmentDisk> {
+        let disk = match self.disk.take() {
+            Some(disk) => disk,
+            None => {
+                let (files, names) = self.place.clone().expect("segments come with an append-only file");
+                SegmentDisk::start(files, names, super::aof::wake(waker))?
+            }
+        };
+        Ok(self.disk.insert(disk))
+    }
+
+    /// Whether commands that add jobs wait for the disk.
+    #[inline]
+    pub(in crate::net) fn throttles(&self) -> bool {
+        self.writes.throttles
+    }
+}
+
+impl Server {
+    /// Once per turn.
+    #[inline]
+    pub(in crate::net) fn spill_turn(&mut self) {
+        if self.spill.place.is_some() && self.aof.load.is_none() {
+            self.attend_to_segments();
+        }
+    }
+
+    fn attend_to_segments(&mut self) {
+        for report in self.spill.disk.as_ref().map(SegmentDisk::reports).unwrap_or_default() {
+            match report {
+                Report::Written { number, size, result } => self.segment_written(number, size, result),
+                Report::Freed(sizes) => self.segments_freed(&sizes),
+            }
+        }
+        self.write_segments();
+        if self.spill.disk.is_some() {
+            self.finish_reads();
+            self.reclaim_segments();
+        }
+    }
+
+    /// When [`Server::spill_turn`] has something to do that no thread will report.
+    pub(in crate::net) fn next_spill_deadline(&self) -> Option<UnixMillis> {
+        self.spill.place.as_ref().filter(|_| self.aof.load.is_none())?;
+        let Spill { reads, messages, reclaim, .. } = &self.spill;
+        [
+            self.engine.segments().next_work(),
+            reads.next_deadline(),
+            messages.next_deadline(),
+            reclaim.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    fn spill_state(&self) -> SpillState {
+        let is_on =
+            self.config.appendonly && self.config.spill_max_bytes.0 > 0 && self.config.maxmemory.0 > 0;
+        match self.spill.writes.trouble {
+            _ if !is_on => SpillState::Off,
+            _ if self.engine.segments().is_full() => SpillState::Full,
+            Some(trouble)
+                if self.engine.segments().next_work().is_some() || self.spill.writes.is_writing() =>
+            {
+                trouble
+            }
+            _ => SpillState::Ok,
+        }
+    }
+
+    pub(in crate::net) fn spill_facts(&self) -> SpillFacts {
+        let mut facts = SpillFacts {
+            state: self.spill_state(),
+            max_bytes: self.config.spill_max_bytes.0,
+            written_bytes: self.spill.writes.written_bytes,
+            ..self.engine.segments().facts()
+        };
+        self.spill.reads.add_facts(&mut facts);
+        facts
+    }
+
+    /// The `OOM` error, with what keeps bodies from moving to disk.
+    #[cold]
+    pub(in crate::net) fn out_of_memory_text(&self) -> String {
+        let remedy = match self.spill_state() {
+            SpillState::Off if !self.config.appendonly => "With appendonly yes, bodies spill to disk instead",
+            SpillState::Off => "With spill-max-bytes above 0, bodies spill to disk instead",
+            SpillState::Ok => "Only bodies of 64 bytes or more spill to disk",
+            SpillState::Full => "The bodies on disk have reached spill-max-bytes",
+            SpillState::DiskFull => "The disk is too full for more bodies",
+            SpillState::Error => "Bodies cannot be written to disk; the log says why",
+        };
+        format!("{}. {remedy}", String::from_utf8_lossy(&refusal_text(Refusal::OutOfMemory)))
+    }
+}
