@@ -38,15 +38,13 @@ use crate::engine::Seed;
 use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
 use peers::{BusListener, Resolver};
-use reactor::clock::Clock;
-use reactor::signals::Signals;
-use reactor::tokens;
+use reactor::{Ending, Reactor, Signals, tokens};
 use security::{certificates, secrets};
-use server::{Ending, Parts, RunError, Server};
+use server::{Parts, RunError, Server};
 use socket::listener::{self, Listener};
 use socket::tls::Acceptor;
-use storage::{Load, NodesFile, take_cluster_name};
-use telemetry::{LogFile, Operator, notify};
+use storage::{NodesFile, Storage, take_cluster_name};
+use telemetry::{LogFile, Telemetry, notify};
 
 pub use socket::listener::{ListenError, Place};
 pub use storage::{AofError, NodesFileError};
@@ -200,10 +198,10 @@ fn assemble(
     let poll = setup("cannot create the event loop", Poll::new())?;
     // The system has room for one, so all other threads share it.
     let waker = setup("cannot create the event loop", Waker::new(poll.registry(), tokens::waker()))?;
-    let waker = Arc::new(waker);
+
     let signals = setup("cannot handle signals", Signals::install(poll.registry()))?;
-    let mut clock = Clock::new();
-    let now = clock.tick();
+    let reactor = Reactor::new(poll, waker, signals);
+    let (now, waker) = (reactor.now(), reactor.waker());
     let mut seed = [0; 32];
     let mut identity = [0; 40];
     let random = SysRng.try_fill_bytes(&mut seed).and_then(|()| SysRng.try_fill_bytes(&mut identity));
@@ -219,7 +217,7 @@ fn assemble(
     let tls = tls.map_err(ServeError::Secret)?;
     let listeners = open_listeners(&config, tls.as_ref()).map_err(ServeError::Listen)?;
     let bus_listeners = open_bus_listeners(&config).map_err(ServeError::Listen)?;
-    let resolver = setup("cannot look up cluster-seeds", start_resolver(&config, &waker, now))?;
+    let resolver = setup("cannot look up cluster-seeds", start_resolver(&config, waker, now))?;
     let nodes = match nodes {
         Some(nodes) => {
             tracing::info!("Node configuration loaded, I'm {}", nodes.myself().expect("it was checked").id);
@@ -236,25 +234,21 @@ fn assemble(
     let saved = nodes_file.save_loaded(&nodes, now);
     saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
-    let http = http::start(&config, &waker).map_err(ServeError::Listen)?;
-    let load = Load::open(&config, None, now).map_err(ServeError::Aof)?;
-    let mut operator = Operator::new(&config, now, log, run_id);
+    let http = http::start(&config, waker).map_err(ServeError::Listen)?;
+    let storage = Storage::open(nodes_file, &config, now).map_err(ServeError::Aof)?;
+    let mut operator = Telemetry::new(&config, now, log, run_id);
     operator.config_path = config_path;
     Ok(Parts {
-        poll,
-        waker,
+        reactor,
         listeners,
         bus_listeners,
         resolver,
-        signals,
-        clock,
         engine,
         config,
         commands,
-        nodes_file,
+        storage,
         operator,
         http,
-        load,
         tls,
     })
 }
@@ -330,7 +324,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     {
         tracing::warn!(%error, path = %path.display(), "cannot write the pid file");
     }
-    if server.aof.load.is_none() {
+    if !server.storage.is_loading() {
         announce(&server);
     } else {
         notify::tell(notify::State::Loading);
@@ -347,7 +341,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
         notify::tell(notify::State::Stopping);
     }
     if ending != Ending::NoSave {
-        server.close_file();
+        server.close_aof();
     }
     server.flush_dirty();
     if let Some(path) = &pidfile {

@@ -13,7 +13,7 @@ const ACCEPTS_PER_EVENT: usize = 1000;
 impl Server {
     pub(in crate::net) fn accept(&mut self, offset: usize) {
         for _ in 0..ACCEPTS_PER_EVENT {
-            match self.listeners[offset].accept(&self.operator.unix_path) {
+            match self.listeners[offset].accept(&self.telemetry.unix_path) {
                 Ok((stream, peer)) => _ = self.admit(stream, peer),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -21,25 +21,25 @@ impl Server {
                     // Out of descriptors, or the client gave up in between. Others wait in the kernel's queue;
                     // readiness is not reported again for them, so the next turn tries again.
                     tracing::warn!(%error, "cannot accept a connection");
-                    self.operator.accept_again.push(offset);
+                    self.telemetry.accept_again.push(offset);
                     return;
                 }
             }
         }
-        self.operator.accept_again.push(offset);
+        self.telemetry.accept_again.push(offset);
     }
 
     /// Takes in a connection, unless there are too many or it comes from where none may come. Returns its slot.
     pub(in crate::net) fn admit(&mut self, mut stream: Stream, peer: String) -> Option<u32> {
-        if self.clients.len() >= self.config.maxclients as usize {
-            self.operator.traffic.count_rejected();
+        if self.connections.len() >= self.config.maxclients as usize {
+            self.telemetry.traffic.count_rejected();
             // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
             let _ = stream.write(b"-ERR max number of clients reached\r\n");
             return None;
         }
         let is_open = self.users.is_open(self.config.requirepass.bytes());
         if is_open && self.config.refuses_other_machines() && stream.is_from_outside() {
-            self.operator.traffic.count_rejected();
+            self.telemetry.traffic.count_rejected();
             self.deny(stream, &peer);
             return None;
         }
@@ -50,13 +50,13 @@ impl Server {
             tracing::debug!(%error, %peer, "cannot set keep-alive");
         }
         tracing::debug!(%peer, "Accepted");
-        self.operator.traffic.count_connection();
-        let slot = self.clients.insert(stream, peer, self.now);
+        self.telemetry.traffic.count_connection();
+        let slot = self.connections.insert(stream, peer, self.reactor.now());
         let registered =
-            self.clients.acting(slot).stream.register(self.poll.registry(), tokens::client(slot));
+            self.connections.acting(slot).stream.register(self.reactor.registry(), tokens::client(slot));
         if let Err(error) = registered {
             tracing::warn!(%error, "cannot watch a connection");
-            self.clients.close(slot, Closing::Now);
+            self.connections.close(slot, Closing::Now);
         }
         Some(slot)
     }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use super::handed::{Handed, Leaving};
 use crate::acl::User;
-use crate::aof::Seq;
 use crate::command::internal::CommandSpec;
 use crate::engine::ClientId;
 use crate::net::http::Deliveries;
 use crate::net::socket::stream::Stream;
+use crate::net::storage::Hold;
 use crate::resp::{Output, Protocol, RequestReader};
 use crate::types::UnixMillis;
 
@@ -48,14 +48,9 @@ pub(crate) struct Client {
     pub(crate) handed: Handed,
     /// What an error has told about how the other end left.
     pub(crate) leaving: Leaving,
-    /// Everything is done; only the other machine has not accepted all bytes yet.
-    pub(crate) is_parting: bool,
     /// What it held when that was last counted.
     pub(crate) counted: usize,
-    /// What its output waits for.
-    pub(crate) hold: Hold,
-    /// Stands in the list of clients whose output waits for the disk.
-    pub(crate) is_held: bool,
+    pub(super) output_state: OutputState,
     /// Stands in the list of clients to be flushed at the end of the turn.
     pub(crate) dirty: bool,
     /// Stands in the list of clients to go on with in the next turn.
@@ -124,27 +119,28 @@ pub(crate) enum ReplyMode {
     Skip,
 }
 
-/// Positions in the append-only file that must be reached before output goes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hold {
-    /// As safe as `appendfsync` says.
-    pub(crate) written: Seq,
-    /// On the disk.
-    pub(crate) durable: Seq,
+/// What a connection's output waits for. Replies have an order, so all of them wait for the last hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OutputState {
+    /// It is written as fast as the socket takes it.
+    Open,
+    /// It depends on records, and the next flush checks whether they are safe.
+    Unchecked(Hold),
+    /// They were not safe yet. The client is in the list of those that wait for the disk.
+    Held(Hold),
+    /// Everything is written, and the socket stays until the other machine has accepted it.
+    Draining,
 }
 
-impl Hold {
-    /// Nothing to wait for.
-    pub(crate) const NONE: Hold = Hold { written: Seq(0), durable: Seq(0) };
-
-    pub(crate) fn is_none(self) -> bool {
-        self == Hold::NONE
-    }
-
-    /// What waits for both.
+impl OutputState {
+    /// A reply with this hold is added to the output.
     #[inline]
-    pub(crate) fn and(self, other: Hold) -> Hold {
-        Hold { written: self.written.max(other.written), durable: self.durable.max(other.durable) }
+    pub(super) fn wait_for(&mut self, hold: Hold) {
+        match self {
+            OutputState::Open if !hold.is_none() => *self = OutputState::Unchecked(hold),
+            OutputState::Unchecked(earlier) | OutputState::Held(earlier) => *earlier = earlier.and(hold),
+            OutputState::Open | OutputState::Draining => {}
+        }
     }
 }
 
@@ -195,10 +191,9 @@ impl Client {
             brings_large: false,
             handed: Handed::default(),
             leaving: Leaving::Unsuspicious,
-            is_parting: false,
+
             counted: 0,
-            hold: Hold::NONE,
-            is_held: false,
+            output_state: OutputState::Open,
             dirty: false,
             resuming: false,
             last_interaction: now,
@@ -318,7 +313,7 @@ impl Client {
 
     /// Reading or writing failed.
     pub(crate) fn note_error(&mut self, error: &io::Error) {
-        self.leaving = Leaving::of(Some(error), self.is_parting);
+        self.leaving = Leaving::of(Some(error), self.is_draining());
     }
 
     /// Bytes that the client makes this connection hold: what it does not read, and what it has begun to send. An idle
@@ -331,6 +326,10 @@ impl Client {
         let begun = if self.reader.has_begun() { self.reader.held_bytes() } else { 0 };
         let handed = if self.handed.is_empty() { 0 } else { self.handed.heap_bytes() };
         input + output + answers + begun + handed + self.about.held_bytes()
+    }
+
+    pub(in crate::net) fn is_draining(&self) -> bool {
+        self.output_state == OutputState::Draining
     }
 }
 

@@ -19,16 +19,16 @@ impl Server {
         match (word.as_slice(), args.len()) {
             (b"list", 2) => self.client_list(slot),
             (b"info", 2) => {
-                let line = client_line(self.clients.acting(slot), self.now);
+                let line = client_line(self.connections.acting(slot), self.reactor.now());
                 self.reply(slot, Value::Bulk(line));
             }
             (b"id", 2) => {
-                let id = self.clients.acting(slot).about.serial;
+                let id = self.connections.acting(slot).about.serial;
                 self.reply(slot, Value::Int(id as i64));
             }
             (b"kill", _) => self.client_kill(slot, args),
             (b"getname", 2) => {
-                let name = self.clients.acting(slot).about.name.clone();
+                let name = self.connections.acting(slot).about.name.clone();
                 self.reply(slot, if name.is_empty() { Value::NullBulk } else { Value::Bulk(name) });
             }
             (b"setname", 3) => self.client_set_name(slot, args.at(2)),
@@ -36,7 +36,7 @@ impl Server {
             (b"pause", 3) => self.client_pause(slot, args.at(2)),
             (b"unpause", 2) => {
                 // The end of the turn ends it, and sets those who wait going.
-                self.paused_until = self.paused_until.map(|_| self.now);
+                self.paused_until = self.paused_until.map(|_| self.reactor.now());
                 self.reply_ok(slot);
             }
             (b"reply", 3) => self.client_reply(slot, args.at(2)),
@@ -57,9 +57,9 @@ impl Server {
 
     fn client_list(&mut self, slot: u32) {
         let mut lines = Vec::new();
-        let mut clients: Vec<&Client> = self.clients.iter().map(|(_, client)| client).collect();
+        let mut clients: Vec<&Client> = self.connections.iter().map(|(_, client)| client).collect();
         clients.sort_by_key(|client| client.about.serial);
-        clients.iter().for_each(|client| lines.extend(client_line(client, self.now)));
+        clients.iter().for_each(|client| lines.extend(client_line(client, self.reactor.now())));
         self.reply(slot, Value::Bulk(lines));
     }
 
@@ -68,19 +68,19 @@ impl Server {
             Ok(kill) => kill,
             Err(error) => return self.reply(slot, error.value()),
         };
-        let caller = self.clients.acting(slot).about.serial;
+        let caller = self.connections.acting(slot).about.serial;
         let meant = |client: &Client| kill.matches(client.about.serial, &client.about.peer, caller);
         let slots: Vec<u32> =
-            self.clients.iter().filter(|(_, client)| meant(client)).map(|(slot, _)| slot).collect();
+            self.connections.iter().filter(|(_, client)| meant(client)).map(|(slot, _)| slot).collect();
         self.reply(slot, kill.answer(slots.len()));
         for killed in slots {
             if killed == slot {
                 // The caller gets its reply first.
-                self.clients.close(killed, Closing::AfterReply);
+                self.connections.close(killed, Closing::AfterReply);
             } else {
                 // It goes at the end of the turn, but must not be handed a job before.
                 self.withdraw(killed);
-                self.clients.close(killed, Closing::Now);
+                self.connections.close(killed, Closing::Now);
             }
         }
     }
@@ -89,7 +89,7 @@ impl Server {
         if !is_client_name(name) {
             return self.refuse(slot, BAD_NAME);
         }
-        self.clients.acting(slot).about.name = name.to_vec();
+        self.connections.acting(slot).about.name = name.to_vec();
         self.reply_ok(slot);
     }
 
@@ -98,7 +98,7 @@ impl Server {
             let text = [field, b" cannot contain spaces, newlines or special characters."].concat();
             return self.refuse(slot, &[b"ERR ", text.as_slice()].concat());
         }
-        let about = &mut self.clients.acting(slot).about;
+        let about = &mut self.connections.acting(slot).about;
         match field.to_ascii_lowercase().as_slice() {
             b"lib-name" => about.lib_name = value.to_vec(),
             b"lib-ver" => about.lib_ver = value.to_vec(),
@@ -112,11 +112,11 @@ impl Server {
         match timeout(span) {
             Err(error) => self.refuse(slot, &error.text()),
             Ok(span) => {
-                let until = self.now + span;
-                if until > self.now {
+                let until = self.reactor.now() + span;
+                if until > self.reactor.now() {
                     self.paused_until = Some(self.paused_until.map_or(until, |pause| pause.max(until)));
                     tracing::info!(
-                        peer = %self.clients.acting(slot).about.peer,
+                        peer = %self.connections.acting(slot).about.peer,
                         "All clients are paused for {} s; CLIENT UNPAUSE ends it", span.0.div_ceil(1000)
                     );
                 }
@@ -126,7 +126,7 @@ impl Server {
     }
 
     fn client_reply(&mut self, slot: u32, word: &[u8]) {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         match word.to_ascii_lowercase().as_slice() {
             b"on" => {
                 client.replies = ReplyMode::On;

@@ -46,33 +46,33 @@ impl Server {
         if !self.go_on_executing(slot) {
             return;
         }
-        self.clients.acting(slot).held_back = false;
+        self.connections.acting(slot).held_back = false;
         let mut scratch = std::mem::take(&mut self.scratch);
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         let mut reader = std::mem::take(&mut client.reader);
         let mut input = std::mem::take(&mut client.input);
         let output = client.output.len() + BUDGET_OUTPUT;
         let mut budget = Budget { bytes: BUDGET_BYTES, effort: Effort::BUDGET, output };
         let mut held = !input.is_empty() && self.run_pending(slot, &mut reader, &mut input, &mut budget);
-        while !held && self.clients.acting(slot).readable && budget.bytes > 0 {
+        while !held && self.connections.acting(slot).readable && budget.bytes > 0 {
             held = self.read_more(slot, &mut reader, &mut input, &mut scratch, &mut budget);
         }
         self.scratch = scratch;
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         client.reader = reader;
         if input.is_empty() && input.capacity() > READ_BUFFER {
             input = Vec::new();
         }
         client.input = input;
         if !client.input.is_empty() || client.reader.is_in_large() || client.counted > 0 {
-            self.clients.count_held(slot);
+            self.connections.count_held(slot);
         }
         self.after_serving(slot, held);
     }
 
     /// Decides whether the client goes on in the next turn, and whether its end of file is the end.
     fn after_serving(&mut self, slot: u32, held: bool) {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         let pending = client.readable || held;
         if client.held_back {
             // The answers that are awaited set it going again.
@@ -84,15 +84,15 @@ impl Server {
         if client.read_closed && client.blocked {
             // What it was answered before still reaches it.
             self.withdraw(slot);
-            return self.clients.close(slot, Closing::AfterReply);
+            return self.connections.close(slot, Closing::AfterReply);
         }
         if client.blocked || std::mem::take(&mut client.held_by_pause) {
             return;
         }
         if client.read_closed && !pending && client.awaiting.is_empty() {
-            self.clients.close(slot, Closing::AfterReply);
+            self.connections.close(slot, Closing::AfterReply);
         } else if pending {
-            self.clients.mark_resume(slot);
+            self.connections.mark_resume(slot);
         }
     }
 
@@ -126,7 +126,7 @@ impl Server {
         scratch: &mut [u8],
         budget: &mut Budget,
     ) -> bool {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         let result = match reader.large() {
             Some(large) => {
                 client.read_large(large.bytes, large.room.min(LARGE_READ)).map(|read| (read, true))
@@ -142,15 +142,15 @@ impl Server {
                 tracing::debug!(%error, peer = client.about.peer, "Reading from client");
                 client.readable = false;
                 client.note_error(&error);
-                self.clients.close(slot, Closing::Now);
+                self.connections.close(slot, Closing::Now);
                 return true;
             }
         };
         client.readable = end == ReadEnd::More;
         client.read_closed |= end == ReadEnd::Eof;
-        client.last_interaction = self.now;
+        client.last_interaction = self.reactor.now();
         budget.bytes = budget.bytes.saturating_sub(n);
-        self.operator.traffic.count_input(n);
+        self.telemetry.traffic.count_input(n);
         if n == 0 {
             return false;
         }
@@ -163,11 +163,11 @@ impl Server {
             }
             let held = self.run_pending(slot, reader, input, budget)
                 || self.is_over_query_limit(slot, reader, input);
-            self.clients.acting(slot).brings_large = was_large || reader.is_in_large();
+            self.connections.acting(slot).brings_large = was_large || reader.is_in_large();
             return held;
         }
         let ran = self.run_requests(slot, reader, &scratch[..n], budget);
-        self.clients.acting(slot).brings_large = reader.is_in_large();
+        self.connections.acting(slot).brings_large = reader.is_in_large();
         match ran {
             Ran::NeedMore { at, keep } => {
                 input.extend_from_slice(&scratch[at..at + keep]);
@@ -185,9 +185,9 @@ impl Server {
         let limit = if self.is_stranger(slot) { STRANGER_HOLDS } else { MAX_QUERY_BUFFER };
         let over = input.len() + reader.held_bytes() > limit;
         if over {
-            let peer = &self.clients.acting(slot).about.peer;
+            let peer = &self.connections.acting(slot).about.peer;
             tracing::warn!(peer, limit, "Closing client that reached max query buffer length");
-            self.clients.close(slot, Closing::Now);
+            self.connections.close(slot, Closing::Now);
         }
         over
     }
@@ -211,7 +211,7 @@ impl Server {
             }
             match reader.next(rest) {
                 Ok(Next::Request { .. })
-                    if (self.paused_until.is_some() || self.spill.throttles() || self.is_starting())
+                    if (self.paused_until.is_some() || self.storage.throttles() || self.is_starting())
                         && self.waits(slot, &reader.args(rest)) =>
                 {
                     return Ran::Held { at };
@@ -234,10 +234,10 @@ impl Server {
     }
 
     fn may_run(&self, slot: u32, budget: &Budget) -> bool {
-        let Some(client) = self.clients.get(slot) else { return false };
+        let Some(client) = self.connections.get(slot) else { return false };
         let has_room = client.output.len() < budget.output;
         // A client that is blocked may have an EXEC to go on with.
-        !client.blocked && has_room && client.closing == Closing::No && self.ending.is_none()
+        !client.blocked && has_room && client.closing == Closing::No && self.reactor.ending().is_none()
     }
 
     /// Whether the next request must wait until the pause of all clients is over, bodies have moved to disk, or the
@@ -250,13 +250,13 @@ impl Server {
             } else {
                 CommandSpec::brings_bodies
             });
-        self.clients.acting(slot).held_by_pause = waits;
+        self.connections.acting(slot).held_by_pause = waits;
         waits
     }
 
     /// Whether the next request must not be run before what is awaited is answered: all but those that add more jobs.
     fn must_wait(&mut self, slot: u32, reader: &RequestReader, rest: &[u8]) -> bool {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         if client.awaiting.is_empty() {
             return false;
         }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::io::Write as _;
 use std::path::Path;
 
+use super::Cause;
 use super::client::Closing;
 use crate::acl::Verified;
 use crate::config::Configuration;
@@ -64,7 +65,7 @@ impl Server {
     pub(in crate::net) fn deny(&mut self, mut stream: Stream, peer: &str) {
         // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
         let _ = stream.write(DENIED);
-        if let Some(unsaid) = self.guard.log.due(Said::Denied, self.now) {
+        if let Some(unsaid) = self.guard.log.due(Said::Denied, self.reactor.now()) {
             tracing::warn!(
                 peer,
                 unsaid,
@@ -76,27 +77,27 @@ impl Server {
 
     /// Whether a client has yet to give the password.
     pub(in crate::net) fn is_stranger(&self, slot: u32) -> bool {
-        let unproved = self.clients.get(slot).is_some_and(|client| !client.authenticated);
-        self.operator.needs_password && unproved && self.user_of(slot).is_none()
+        let unproved = self.connections.get(slot).is_some_and(|client| !client.authenticated);
+        self.telemetry.needs_password && unproved && self.user_of(slot).is_none()
     }
 
     /// Closes connections until the others hold no more than they may: strangers first, then those that hold most.
     pub(in crate::net) fn relieve_connections(&mut self) {
         let budget = self.guard.budget;
-        if self.clients.held() <= budget {
+        if self.connections.held() <= budget {
             return;
         }
         // Spare capacity is no reason to close a connection.
-        for slot in self.clients.slots() {
-            self.clients.acting(slot).output.bytes_mut().shrink_to_fit();
-            self.clients.count_held(slot);
+        for slot in self.connections.slots() {
+            self.connections.acting(slot).output.bytes_mut().shrink_to_fit();
+            self.connections.count_held(slot);
         }
-        let all = self.clients.iter().filter(|(_, client)| client.counted > 0);
+        let all = self.connections.iter().filter(|(_, client)| client.counted > 0);
         let mut holders: Vec<(bool, Reverse<usize>, u32)> =
             all.map(|(slot, client)| (!self.is_stranger(slot), Reverse(client.counted), slot)).collect();
         holders.sort_unstable();
         for (_, _, slot) in holders {
-            if self.clients.held() <= budget {
+            if self.connections.held() <= budget {
                 return;
             }
             self.log_eviction(slot);
@@ -105,8 +106,8 @@ impl Server {
     }
 
     pub(in crate::net) fn log_eviction(&mut self, slot: u32) {
-        if let Some(unsaid) = self.guard.log.due(Said::ClientMemory, self.now) {
-            let client = self.clients.acting(slot);
+        if let Some(unsaid) = self.guard.log.due(Said::ClientMemory, self.reactor.now()) {
+            let client = self.connections.acting(slot);
             tracing::warn!(
                 peer = %client.about.peer, bytes = client.held_bytes(), limit = self.guard.budget, unsaid,
                 "Client closed: all connections together hold more than maxmemory-clients, and this one most"
@@ -117,14 +118,14 @@ impl Server {
     /// Ends a connection on which something else than requests came.
     pub(in crate::net) fn refuse_garbage(&mut self, slot: u32, error: ProtocolError) {
         self.refuse(slot, format!("ERR {error}").as_bytes());
-        self.clients.close(slot, Closing::AfterReply);
+        self.connections.close(slot, Closing::AfterReply);
         let protocol = match error {
             ProtocolError::Http => "HTTP",
             ProtocolError::Tls => "TLS",
             _ => return,
         };
-        if let Some(unsaid) = self.guard.log.due(Said::OtherProtocol, self.now) {
-            let peer = &self.clients.acting(slot).about.peer;
+        if let Some(unsaid) = self.guard.log.due(Said::OtherProtocol, self.reactor.now()) {
+            let peer = &self.connections.acting(slot).about.peer;
             tracing::warn!(
                 %peer, unsaid,
                 "Connection closed: it speaks {protocol}, not the protocol of this port. A web page may be trying to \
@@ -139,18 +140,18 @@ impl Server {
             return self.refuse_slowly(slot, "LOADING Disque is loading the dataset in memory");
         }
         self.refuse_slowly(slot, text);
-        let client = self.clients.acting(slot);
-        if let Some(unsaid) = self.guard.log.due(Said::WrongPassword, self.now) {
+        let client = self.connections.acting(slot);
+        if let Some(unsaid) = self.guard.log.due(Said::WrongPassword, self.reactor.now()) {
             tracing::warn!(peer = %client.about.peer, unsaid, "A client gave a wrong password");
         }
     }
 
     /// Refuses a login after a while, so that a client cannot keep the server busy with trying again.
     pub(in crate::net) fn refuse_slowly(&mut self, slot: u32, text: &'static str) {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         // As if the engine had yet to answer.
         client.blocked = true;
-        self.guard.guessers.push_back((self.now + WRONG_PASSWORD, client.id, text));
+        self.guard.guessers.push_back((self.reactor.now() + WRONG_PASSWORD, client.id, text));
     }
 
     /// Whether a tenant of this user has all the connections that it may have, without this one.
@@ -158,7 +159,7 @@ impl Server {
         let Verified::User(user) = verified else { return false };
         self.engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, most)| {
             let others = self
-                .clients
+                .connections
                 .iter()
                 .filter(|(other, client)| *other != slot && client.closing != Closing::Now);
             let users = others.filter_map(|(_, client)| client.about.user.as_ref());
@@ -169,10 +170,10 @@ impl Server {
     /// Answers those who have waited long enough since their wrong password.
     pub(in crate::net) fn answer_guessers(&mut self) {
         while let Some((at, client, text)) = self.guard.guessers.front().copied()
-            && at <= self.now
+            && at <= self.reactor.now()
         {
             self.guard.guessers.pop_front();
-            self.clients.reply_failure(client, text, u32::MAX);
+            self.connections.reply_failure(client, text, Cause::default());
         }
     }
 }

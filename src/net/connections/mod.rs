@@ -6,14 +6,17 @@ mod commands;
 mod handed;
 mod input;
 mod limits;
+mod output;
 mod pause;
 mod teardown;
 mod transaction;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::peers::Members;
 use super::socket::stream::Stream;
+use super::storage::Hold;
 use crate::acl::User;
 use crate::command::internal::{CommandSpec, encode_reply};
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
@@ -22,11 +25,11 @@ use crate::engine::internal::{Effects, Reply};
 use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
-use client::About;
-use client::Awaited;
+use client::{About, Awaited};
+
 pub(in crate::net) use client::Client;
 pub(in crate::net) use client::Closing;
-pub(in crate::net) use client::Hold;
+
 pub(in crate::net) use client::ReadEnd;
 pub(in crate::net) use client::ReplyMode;
 pub(in crate::net) use commands::BAD_NAME;
@@ -36,14 +39,14 @@ pub(in crate::net) use limits::client_budget;
 /// The connections by slot. The low bits of a [`ClientId`] are the slot, the rest is a number that was not used
 /// before, so that an ID is found at once and never names two connections.
 #[derive(Debug, Default)]
-pub(crate) struct Clients {
+pub(crate) struct Connections {
     slots: Vec<Option<Box<Client>>>,
     free: Vec<u32>,
     /// Slots that were left in this turn. What the system reports about them may be about those who left, so
     /// nobody else gets them before the next turn.
     left: Vec<u32>,
     last_serial: u64,
-    /// Numbers for the engine; see [`Clients::new_id`].
+    /// Numbers for the engine; see [`Connections::new_id`].
     last_id: u64,
     len: usize,
     /// What all connections held when that was last counted; the sum of [`Client::counted`].
@@ -54,15 +57,27 @@ pub(crate) struct Clients {
     pub(crate) resume: Vec<u32>,
     /// The time of the turn at hand.
     pub(crate) now: UnixMillis,
-    /// What the replies of the step at hand wait for.
-    pub(crate) hold: Hold,
+    /// Slots whose output waits for the AOF.
+    awaiting_aof: Vec<u32>,
+    /// Slots whose output waits for a spilled body, and when the leases of their jobs are renewed.
+    awaiting_bodies: BTreeSet<u32>,
+    renew_at: UnixMillis,
     /// Slots of MONITOR connections.
     pub(crate) monitors: Vec<u32>,
 }
 
+/// The step that a reply comes from.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::net) struct Cause {
+    /// The slot whose request is being run. Other clients that get a reply must be resumed.
+    pub(in crate::net) requester: Option<u32>,
+    /// What the replies wait for.
+    pub(in crate::net) hold: Hold,
+}
+
 const SLOT_BITS: u32 = 24;
 
-impl Clients {
+impl Connections {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -184,11 +199,11 @@ impl Clients {
 
     /// Writes the engine's reply to the client's output. `port` is what HELLO tells about this node.
     /// A reply for a connection that is gone has nowhere to go.
-    pub(crate) fn reply(&mut self, id: ClientId, reply: &Reply, effects: &Effects, acting: u32, port: u16) {
+    pub(crate) fn reply(&mut self, id: ClientId, reply: &Reply, effects: &Effects, cause: Cause, port: u16) {
         if let Reply::JobAndWorker(job) = reply {
-            return self.reply_with_worker(id, job, effects, acting);
+            return self.reply_with_worker(id, job, effects, cause);
         }
-        self.answer(id, acting, |client| {
+        self.answer(id, cause, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
             move |output: &mut Output| encode_reply(reply, effects, &context, output)
         });
@@ -199,9 +214,9 @@ impl Clients {
 
     /// Writes a job with the connection that has it, which the engine does not know.
     #[cold]
-    fn reply_with_worker(&mut self, id: ClientId, job: &JobDetails, effects: &Effects, acting: u32) {
+    fn reply_with_worker(&mut self, id: ClientId, job: &JobDetails, effects: &Effects, cause: Cause) {
         let worker = self.worker_of(job);
-        self.answer(id, acting, |client| {
+        self.answer(id, cause, |client| {
             let protocol = client.protocol;
             move |output: &mut Output| {
                 reply::job_and_worker_with(job, worker.as_ref(), effects, protocol, output)
@@ -217,11 +232,11 @@ impl Clients {
         (me, nodes): (&NodeId, &[HelloNode]),
         members: &Members,
         config: &Configuration,
-        acting: u32,
+        cause: Cause,
     ) {
         let own = Some(config.cluster_announce_hostname.as_str()).filter(|name| !name.is_empty());
         let hostname = |id: &NodeId| if id == me { own } else { members.hostname(id) };
-        self.answer(id, acting, |client| {
+        self.answer(id, cause, |client| {
             let mut nodes = nodes.to_vec();
             for node in nodes.iter_mut().filter(|_| matches!(client.stream, Stream::Tls(_))) {
                 let port =
@@ -261,26 +276,26 @@ impl Clients {
     }
 
     /// Answers the client's request in the engine with an error, because an effect before the reply failed.
-    pub(crate) fn reply_failure(&mut self, id: ClientId, text: &str, acting: u32) {
-        self.answer(id, acting, |_| |output: &mut Output| write::error(output.bytes_mut(), text.as_bytes()));
+    pub(crate) fn reply_failure(&mut self, id: ClientId, text: &str, cause: Cause) {
+        self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text.as_bytes()));
     }
 
     #[inline]
     fn answer<W: FnOnce(&mut Output)>(
         &mut self,
         id: ClientId,
-        acting: u32,
+        cause: Cause,
         writer: impl FnOnce(&Client) -> W,
     ) {
         let slot = (id.0 & ((1 << SLOT_BITS) - 1)) as u32;
-        let hold = self.hold;
+
         let Some(client) = self.get_mut(slot) else { return };
-        client.hold = client.hold.and(hold);
+        client.output_state.wait_for(cause.hold);
         let write = writer(client);
         if client.id != id {
             if client.answer_awaited(id, write) {
                 let go_on = client.awaiting.is_empty() || client.held_back;
-                if go_on && slot != acting {
+                if go_on && Some(slot) != cause.requester {
                     self.mark_resume(slot);
                 }
                 self.mark_dirty(slot);
@@ -291,7 +306,7 @@ impl Clients {
         if client.replies == ReplyMode::On {
             client.answer_in_order(write);
         }
-        if was_blocked && slot != acting {
+        if was_blocked && Some(slot) != cause.requester {
             client.end_skip();
             self.mark_resume(slot);
         }
@@ -311,5 +326,9 @@ impl Clients {
             }
             self.mark_dirty(slot);
         }
+    }
+
+    pub(in crate::net) fn set_time(&mut self, now: UnixMillis) {
+        self.now = now;
     }
 }

@@ -6,12 +6,12 @@ impl Server {
     /// Whether no client is served. While the AOF loads, the commands that need it are refused instead.
     #[inline]
     pub(in crate::net) fn is_starting(&self) -> bool {
-        self.engine.is_starting() && self.aof.load.is_none()
+        self.engine.is_starting() && !self.storage.is_loading()
     }
 
     /// Whether logins are checked before the peers have told of changed users.
     pub(in crate::net) fn awaits_users(&self) -> bool {
-        self.aof.load.is_some() && self.bus.is_closed() && !self.engine.is_alone()
+        self.storage.is_loading() && self.peers.is_closed() && !self.engine.is_alone()
     }
 
     /// Lets the clients go on when the barrier has opened.
@@ -22,8 +22,8 @@ impl Server {
         }
         self.http.iter().for_each(|http| http.hold_requests(is_starting));
         if !is_starting {
-            for slot in self.clients.slots() {
-                self.clients.acting(slot).about.is_login_provisional = false;
+            for slot in self.connections.slots() {
+                self.connections.acting(slot).about.is_login_provisional = false;
             }
             self.resume_held_clients();
         }

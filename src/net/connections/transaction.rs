@@ -13,7 +13,7 @@ const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
 
 impl Server {
     pub(in crate::net) fn multi(&mut self, slot: u32) {
-        let about = &mut self.clients.acting(slot).about;
+        let about = &mut self.connections.acting(slot).about;
         if about.transaction.is_some() {
             return self.refuse(slot, &CommandError::MultiNested.text());
         }
@@ -22,7 +22,7 @@ impl Server {
     }
 
     pub(in crate::net) fn discard(&mut self, slot: u32) {
-        match self.clients.acting(slot).about.transaction.take() {
+        match self.connections.acting(slot).about.transaction.take() {
             Some(_) => self.reply_ok(slot),
             None => self.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
         }
@@ -30,7 +30,7 @@ impl Server {
 
     /// WATCH: nothing can change, so outside MULTI it has nothing to do.
     pub(in crate::net) fn watch(&mut self, slot: u32) {
-        match self.clients.acting(slot).about.transaction {
+        match self.connections.acting(slot).about.transaction {
             Some(_) => self.refuse(slot, &CommandError::WatchInsideMulti.text()),
             None => self.reply_ok(slot),
         }
@@ -39,7 +39,7 @@ impl Server {
     /// EXEC: runs what was kept, one after the other. GETJOB takes what there is instead of waiting. ADDJOB waits for
     /// its copies, as nobody else may tell whether they exist; other clients are served meanwhile.
     pub(in crate::net) fn exec(&mut self, slot: u32) {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         let transaction = match client.about.transaction.take() {
             None => return self.refuse(slot, &CommandError::ExecWithoutMulti.text()),
             Some(transaction) if transaction.failed => {
@@ -50,20 +50,20 @@ impl Server {
         if let Err(why) = self.check_again(slot, &transaction) {
             return self.refuse(slot, &[b"EXECABORT Transaction discarded because of: ", &why[..]].concat());
         }
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         if client.replies == ReplyMode::On {
             write::array(client.output.bytes_mut(), transaction.commands.len());
         }
         client.about.executing_bytes = transaction.bytes;
         client.about.executing = transaction.commands.into();
-        self.clients.mark_dirty(slot);
+        self.connections.mark_dirty(slot);
         self.go_on_executing(slot);
     }
 
     /// Runs what is left of an EXEC, until a command waits: ADDJOB for its copies. False if something is left.
     pub(in crate::net) fn go_on_executing(&mut self, slot: u32) -> bool {
         loop {
-            let client = self.clients.acting(slot);
+            let client = self.connections.acting(slot);
             if client.blocked || client.closing != Closing::No {
                 return client.about.executing.is_empty();
             }
@@ -80,11 +80,11 @@ impl Server {
             }
             let spans: Vec<Span> = (0..command.len() as u32).map(Span::Large).collect();
             self.run_command(slot, spec, Args::new(&spans, &[], &mut command), Waiting::Forbidden);
-            self.clients.acting(slot).last_command = exec;
+            self.connections.acting(slot).last_command = exec;
         }
-        if self.clients.acting(slot).about.has_lost_replies {
+        if self.connections.acting(slot).about.has_lost_replies {
             self.log_eviction(slot);
-            self.clients.close(slot, Closing::Now);
+            self.connections.close(slot, Closing::Now);
         }
         true
     }
@@ -92,7 +92,7 @@ impl Server {
     /// Refuses a command before it runs or is queued. EXEC then runs nothing.
     #[cold]
     pub(in crate::net) fn reject(&mut self, slot: u32, text: &[u8]) {
-        if let Some(transaction) = &mut self.clients.acting(slot).about.transaction {
+        if let Some(transaction) = &mut self.connections.acting(slot).about.transaction {
             transaction.failed = true;
         }
         self.refuse(slot, text);
@@ -117,7 +117,7 @@ impl Server {
     fn check_again(&mut self, slot: u32, transaction: &Transaction) -> Result<(), Vec<u8>> {
         let is_restricted = self.is_restricted(slot);
         for (spec, words) in &transaction.commands {
-            if let Some(why) = self.aof.failure().filter(|_| spec.needs_working_aof()) {
+            if let Some(why) = self.storage.aof_failure().filter(|_| spec.needs_working_aof()) {
                 return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
             }
             if is_restricted {

@@ -199,8 +199,10 @@ impl App {
         search: &mut Option<JobSearch<'static>>,
         mut take: impl FnMut(NodeId, Piece<'static>, &mut Option<JobSearch<'static>>),
     ) -> Result<(Sources, UnixMillis), Unavailable> {
-        let ((nodes, silent), now) =
-            self.event_loop.call_loaded(|server| (server.engine.nodes_to_ask(), server.now)).await?;
+        let ((nodes, silent), now) = self
+            .event_loop
+            .call_loaded(|server| (server.engine.nodes_to_ask(), server.reactor.now()))
+            .await?;
         let mut sources = Sources { nodes: 0, silent };
         let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, cursor)).collect();
         while !open.is_empty() {

@@ -46,9 +46,7 @@ impl Drop for Deliveries {
         let jobs = std::mem::take(self.jobs.get_mut());
         if !jobs.is_empty() {
             // This fails only if the event loop has ended.
-            let _ = self
-                .event_loop
-                .post_always(move |server| server.step(Input::NotReached { jobs: &jobs }, u32::MAX));
+            let _ = self.event_loop.post_always(move |server| server.step(Input::NotReached { jobs: &jobs }));
         }
     }
 }

@@ -45,7 +45,7 @@ impl App {
             let batch = self.event_loop.call_loaded(move |server| {
                 let mut found = Vec::new();
                 let next = server.engine.queues_from(at, QUEUES_PER_CALL, |queue| found.push(queue));
-                (found, next, server.now)
+                (found, next, server.reactor.now())
             });
             let (mut found, next, time) = batch.await?;
             queues.append(&mut found);
@@ -58,7 +58,7 @@ impl App {
     pub(super) async fn metrics(&self) -> Result<String, Unavailable> {
         let _permit = self.metrics_scans.acquire().await;
         let (mut text, started_ms) =
-            self.event_loop.call(|server| (server.node_metrics(), server.operator.started.0)).await?;
+            self.event_loop.call(|server| (server.node_metrics(), server.telemetry.started.0)).await?;
         text.push_str(&admin::process_metrics(&process_facts(started_ms)));
         let (queues, now) = match self.local_queues().await {
             Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
@@ -127,15 +127,15 @@ fn process_facts(started_ms: u64) -> ProcessFacts {
 
 impl Server {
     fn node_metrics(&mut self) -> String {
-        self.operator.traffic.turn(self.now);
+        self.telemetry.traffic.turn(self.reactor.now());
         let used = self.engine.memory_use().total();
-        self.operator.saw_memory(used);
+        self.telemetry.saw_memory(used);
         let http = self.http.as_ref().expect("calls come from the mailbox").statistics();
         let mut info = self.counts();
-        info.server = ServerFacts { started: self.operator.started, ..ServerFacts::default() };
+        info.server = ServerFacts { started: self.telemetry.started, ..ServerFacts::default() };
         info.memory = MemoryFacts {
             used,
-            peak: self.operator.used_memory_peak,
+            peak: self.telemetry.used_memory_peak,
             maxmemory: self.config.maxmemory.0,
             ..MemoryFacts::default()
         };
@@ -152,18 +152,18 @@ impl Server {
     }
 
     pub(super) fn overview(&mut self) -> Overview {
-        let aof = self.aof.facts(self.now);
+        let aof = self.storage.aof_facts(self.reactor.now());
         Overview {
-            now: self.now,
-            started: self.operator.started,
+            now: self.reactor.now(),
+            started: self.telemetry.started,
             jobs: self.engine.job_counts(),
             queues: self.engine.queue_count() as u64,
-            clients: self.clients.len() as u64,
+            clients: self.connections.len() as u64,
             blocked: self.engine.blocked_count() as u64,
             memory_used: self.engine.memory_use().total(),
             memory_max: self.config.maxmemory.0,
-            commands: self.operator.traffic.commands(),
-            aof_enabled: self.aof.file.is_some(),
+            commands: self.telemetry.traffic.commands(),
+            aof_enabled: self.storage.has_aof(),
             aof_bytes: aof.details.current_size,
             condition: self.condition(),
             nodes: self.engine.known_nodes(),

@@ -52,14 +52,14 @@ pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Re
 impl Server {
     pub(super) fn condition(&mut self) -> Condition {
         Condition {
-            loading: self.aof.load.as_ref().map(|load| load.facts()),
+            loading: self.storage.loading(),
             leaving: self.engine.is_leaving(),
             refused: self.engine.cluster_info().refused,
             starting: self.is_starting(),
             lacks_seeds: self.engine.lacks_seeds(),
-            paused: self.paused_until.map(|until| until.since(self.now)),
-            aof_failure: self.aof.failure().map(str::to_owned),
-            out_of_memory: self.aof.load.is_none() && self.is_out_of_memory(),
+            paused: self.paused_until.map(|until| until.since(self.reactor.now())),
+            aof_failure: self.storage.aof_failure().map(str::to_owned),
+            out_of_memory: !self.storage.is_loading() && self.is_out_of_memory(),
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::response::Response;
 use super::{HttpTls, Settings, Shared};
 use crate::admin::HttpFacts;
-use crate::engine::internal::{Effect, Input, Reply, Request};
+use crate::engine::internal::{Input, Request};
 use crate::engine::{AskPiece, ClientId};
 use crate::net::server::Server;
 use crate::types::{JobSearch, NodeId, Piece};
@@ -104,7 +104,9 @@ impl EventLoop {
         &self,
         call: impl FnOnce(&mut Server) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        self.call(|server| server.aof.load.is_none().then(|| call(server))).await?.ok_or(Unavailable::Loading)
+        self.call(|server| (!server.storage.is_loading()).then(|| call(server)))
+            .await?
+            .ok_or(Unavailable::Loading)
     }
 
     fn finished(&self) -> u64 {
@@ -197,15 +199,6 @@ impl Server {
         }
     }
 
-    /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
-    pub(in crate::net) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
-        self.step(Input::Request { client: ClientId::NOBODY, request }, u32::MAX);
-        self.effects.iter().find_map(|effect| match effect {
-            Effect::Reply { client: ClientId::NOBODY, reply } => Some(reply),
-            _ => None,
-        })
-    }
-
     /// Requests one page of queues or jobs from a node, which may never answer.
     pub(super) fn request_page(
         &mut self,
@@ -220,7 +213,7 @@ impl Server {
         mailbox.pending_pages.retain(|_, sender| !sender.is_closed());
         mailbox.pending_pages.insert(question, sender);
         let request = Request::AskPiece(Box::new(AskPiece { node, question, cursor, search }));
-        self.step(Input::Request { client: ClientId::NOBODY, request }, u32::MAX);
+        self.step(Input::Request { client: ClientId::NOBODY, request });
         page
     }
 

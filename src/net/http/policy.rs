@@ -87,7 +87,7 @@ async fn bindings(caller: &Caller, app: &App) -> Result<Vec<Binding>, Response> 
 
 /// The queues that policies name as `dead-queue`.
 pub(super) fn dead_letter_queues(server: &mut Server) -> BTreeSet<Vec<u8>> {
-    if server.aof.load.is_some() {
+    if server.storage.is_loading() {
         return BTreeSet::new();
     }
     let rows = triples(server.query(Request::QConf(QConf::List))).into_iter();

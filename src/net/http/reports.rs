@@ -103,7 +103,7 @@ impl Server {
     /// Remembers which queues a worker fetches from.
     #[cold]
     pub(in crate::net) fn note_fetched_queues(&mut self, slot: u32, request: &Request<'_>) {
-        let known = &mut self.clients.acting(slot).about.fetched_queues;
+        let known = &mut self.connections.acting(slot).about.fetched_queues;
         match request {
             Request::GetJob(get) => {
                 let names = || get.queues.iter().filter(|name| name.len() <= MAX_NAME_LEN).take(MAX_QUEUES);
@@ -132,7 +132,7 @@ impl Server {
             return;
         };
         self.effects.clear();
-        self.engine.step(self.now, input, &mut self.effects);
+        self.engine.step(self.reactor.now(), input, &mut self.effects);
         let link = self.effects.iter().find_map(|effect| match effect {
             Effect::Send { to, message }
                 if matches!(self.effects.message(message), Message::Piece { .. }) =>
@@ -147,29 +147,29 @@ impl Server {
                 queues: vec![QueueFigures { name, ..Default::default() }],
                 ..Default::default()
             });
-            let by = Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
-            self.bus.send(to, &self.engine.header(), &Message::Piece { question, piece }, by);
+            let by = Carrier::new(&self.reactor, &self.config);
+            self.peers.send(to, &self.engine.header(), &Message::Piece { question, piece }, by);
         }
-        self.perform(u32::MAX);
+        self.perform(None);
     }
 
     fn report(&self, report: Report) -> Value {
         match report {
             Report::Node => json!({
                 "version": env!("CARGO_PKG_VERSION"),
-                "uptime": self.now.since(self.operator.started).0,
+                "uptime": self.reactor.now().since(self.telemetry.started).0,
                 "memory": { "used": self.engine.memory_use().total(), "max": self.config.maxmemory.0 },
                 "jobs": self.engine.job_count(),
-                "clients": self.clients.len(),
+                "clients": self.connections.len(),
                 "aof": {
-                    "enabled": self.aof.file.is_some(),
-                    "bytes": self.aof.facts(self.now).details.current_size,
-                    "failure": self.aof.failure(),
+                    "enabled": self.storage.has_aof(),
+                    "bytes": self.storage.aof_facts(self.reactor.now()).details.current_size,
+                    "failure": self.storage.aof_failure(),
                 },
                 "spill": self.spill_report(),
             }),
             Report::Workers => {
-                let mut workers = self.clients.iter().filter_map(|(_, client)| self.worker(client));
+                let mut workers = self.connections.iter().filter_map(|(_, client)| self.worker(client));
                 let listed: Value = workers.by_ref().take(MAX_WORKERS).collect();
                 json!({ "workers": listed, "truncated": workers.next().is_some() })
             }
@@ -177,7 +177,7 @@ impl Server {
     }
 
     fn spill_report(&self) -> Value {
-        let facts = self.spill_facts();
+        let facts = self.storage.spill_facts(&self.engine, &self.config);
         json!({ "status": facts.state.word(), "bodies": facts.bodies, "bytes": facts.disk_bytes, "max": facts.max_bytes })
     }
 
@@ -203,14 +203,14 @@ impl Server {
             "address": about.peer,
             "name": String::from_utf8_lossy(&about.name[..about.name.len().min(MAX_NAME_LEN)]),
             "user": about.user.as_ref().map(|user| json::bytes(user.name())),
-            "connected": self.now.since(about.created).0,
+            "connected": self.reactor.now().since(about.created).0,
             "waiting": is_waiting,
             "queues": queues.into_iter().map(json::bytes).collect::<Value>(),
-            "last_delivery": latest.map(|(_, at)| self.now.since(at).0),
+            "last_delivery": latest.map(|(_, at)| self.reactor.now().since(at).0),
             "job": job.as_ref().map(|(id, queue, at)| json!({
                 "id": String::from_utf8_lossy(&id.text()),
                 "queue": json::bytes(queue),
-                "for": self.now.since(*at).0,
+                "for": self.reactor.now().since(*at).0,
             })),
         }))
     }

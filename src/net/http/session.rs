@@ -185,7 +185,7 @@ impl Server {
         theirs.set_nonblocking(true)?;
         let slot = self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer);
         let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
-        self.clients.acting(slot).about.relayed = Some(deliveries);
+        self.connections.acting(slot).about.relayed = Some(deliveries);
         Ok(theirs)
     }
 }

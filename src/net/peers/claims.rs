@@ -17,9 +17,10 @@
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
-use super::Bus;
+use super::Peers;
 use super::link::{Link, Side};
 use super::members::Reach;
+use super::send::Carrier;
 use crate::admin::Cut;
 use crate::bus::internal::Message;
 use crate::bus::{Header, InstanceId, LinkNote};
@@ -140,7 +141,7 @@ enum Verdict {
     Probe(u32),
 }
 
-impl Bus {
+impl Peers {
     fn judge(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
         if self.owners.is_evicted(&claim.sender) {
             return Verdict::Refuse;
@@ -194,17 +195,21 @@ impl Server {
     /// Judges the first frame in a node's name on a peer's link. False if the link is held or closed.
     #[cold]
     pub(super) fn take_claim(&mut self, slot: u32, header: &Header, frame: &[u8]) -> bool {
-        let claim =
-            Claim { sender: Sender::of(header, frame), since: self.now, probe: None, frame: Vec::new() };
-        let verdict = self.bus.judge(&claim, self.now, self.config.cluster_node_timeout);
-        let Some(link) = self.bus.links.get_mut(slot) else { return false };
+        let claim = Claim {
+            sender: Sender::of(header, frame),
+            since: self.reactor.now(),
+            probe: None,
+            frame: Vec::new(),
+        };
+        let verdict = self.peers.judge(&claim, self.reactor.now(), self.config.cluster_node_timeout);
+        let Some(link) = self.peers.links.get_mut(slot) else { return false };
         match verdict {
             Verdict::Accept => self.admit_sender(slot, claim.sender),
             Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender),
             Verdict::Refuse => self.refuse_claim(slot, claim.sender),
             Verdict::Wait | Verdict::Probe(_) => {
                 link.identity.held = Some(Box::new(Claim { frame: frame.to_vec(), ..claim }));
-                self.bus.claims.held.push(slot);
+                self.peers.claims.held.push(slot);
                 // The other node may be holding this node's link in turn, until it has an answer.
                 self.send_heartbeat(slot, &Message::Pong { gossip: Vec::new() });
             }
@@ -214,13 +219,13 @@ impl Server {
 
     /// Decides the claims of held links, as far as that is possible by now.
     pub(super) fn review_claims(&mut self) {
-        self.bus.claims.reviewed_at = self.now;
-        for slot in std::mem::take(&mut self.bus.claims.held) {
-            let Some(mut claim) = self.bus.links.get_mut(slot).and_then(|link| link.identity.held.take())
+        self.peers.claims.reviewed_at = self.reactor.now();
+        for slot in std::mem::take(&mut self.peers.claims.held) {
+            let Some(mut claim) = self.peers.links.get_mut(slot).and_then(|link| link.identity.held.take())
             else {
                 continue;
             };
-            match self.bus.judge(&claim, self.now, self.config.cluster_node_timeout) {
+            match self.peers.judge(&claim, self.reactor.now(), self.config.cluster_node_timeout) {
                 Verdict::Accept => self.accept_claim(slot, &claim),
                 Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender),
                 Verdict::Refuse => self.refuse_claim(slot, claim.sender),
@@ -228,73 +233,73 @@ impl Server {
                     if let Verdict::Probe(own) = verdict {
                         self.send_heartbeat(own, &Message::Ping { gossip: Vec::new() });
                         claim.probe = self
-                            .bus
+                            .peers
                             .links
                             .get(own)
                             .and_then(|link| Some((link.own_id()?, link.identity.pings)));
                     }
-                    self.bus.links.get_mut(slot).expect("only another link was used").identity.held =
+                    self.peers.links.get_mut(slot).expect("only another link was used").identity.held =
                         Some(claim);
-                    self.bus.claims.held.push(slot);
+                    self.peers.claims.held.push(slot);
                 }
             }
         }
     }
 
     fn send_heartbeat(&mut self, slot: u32, message: &Message<'_>) {
-        let by = super::Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
-        self.bus.send_on(slot, &self.engine.header(), message, by);
+        let by = Carrier::new(&self.reactor, &self.config);
+        self.peers.send_on(slot, &self.engine.header(), message, by);
     }
 
     fn admit_sender(&mut self, slot: u32, sender: Sender) {
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
         link.identity.sender = Some(sender);
-        if self.bus.members.address(&sender.node).is_some() {
-            self.bus.set_owner(sender, self.poll.registry());
-            self.bus.owners.end_restore();
+        if self.peers.members.address(&sender.node).is_some() {
+            self.peers.set_owner(sender, self.reactor.registry());
+            self.peers.owners.end_restore();
         }
     }
 
     fn postpone_claim(&mut self, slot: u32, sender: Sender) {
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
         link.output.push_note(&self.engine.header(), LinkNote::Unconfirmed);
-        if let Some(unsaid) = self.bus.log.due(Said::Unconfirmed, self.now) {
+        if let Some(unsaid) = self.peers.log.due(Said::Unconfirmed, self.reactor.now()) {
             tracing::warn!(
                 node = %sender.node, from = %link.address().ip(), unsaid,
                 "not accepting a node at a new address, since the original may be alive; if that is stopped, run CLUSTER MEET \
                  with the new address"
             );
         }
-        self.bus.write(slot, self.poll.registry());
-        self.bus.lose(slot, self.poll.registry(), "claims the ID of a node that may be alive");
+        self.peers.write(slot, self.reactor.registry());
+        self.peers.lose(slot, self.reactor.registry(), "claims the ID of a node that may be alive");
     }
 
     fn accept_claim(&mut self, slot: u32, claim: &Claim) {
         self.admit_sender(slot, claim.sender);
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
-        link.last_input = self.now;
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
+        link.last_input = self.reactor.now();
         let via = link.via();
         self.deliver_frame(slot, via, &claim.frame);
-        self.bus.mark_resume(slot);
+        self.peers.mark_resume(slot);
     }
 
     fn refuse_claim(&mut self, slot: u32, sender: Sender) {
-        let refused = &mut self.bus.claims.refused;
+        let refused = &mut self.peers.claims.refused;
         if sender.is_unique() && !refused.contains(&sender) {
             refused.push_front(sender);
             refused.truncate(MAX_REFUSED);
         }
-        self.bus.traffic.count_cut(Cut::Distrusted);
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        self.peers.traffic.count_cut(Cut::Distrusted);
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
         link.output.push_note(&self.engine.header(), LinkNote::DuplicateId);
-        if let Some(unsaid) = self.bus.log.due(Said::DuplicateId, self.now) {
+        if let Some(unsaid) = self.peers.log.due(Said::DuplicateId, self.reactor.now()) {
             tracing::warn!(
                 node = %sender.node, from = %link.address().ip(), unsaid,
                 "refusing a second process with the ID of a live node; is a copy of its nodes.conf in use?"
             );
         }
-        self.bus.write(slot, self.poll.registry());
-        self.bus.lose(slot, self.poll.registry(), "claims the ID of a live node");
+        self.peers.write(slot, self.reactor.registry());
+        self.peers.lose(slot, self.reactor.registry(), "claims the ID of a live node");
     }
 }
 

@@ -63,12 +63,12 @@ pub(super) use wrapping::LinkTls;
 
 /// All links, and who of them has something to write or to go on with.
 #[derive(Debug)]
-pub(super) struct Bus {
+pub(super) struct Peers {
     links: Slots<Link>,
     /// The slots of own links. Their names are numbers that the engine counts up, so nobody can make them collide.
     own: HashMap<LinkId, u32, FixedState>,
     /// Number of links that others opened.
-    peers: usize,
+    inbound: usize,
     last_peer: u64,
     /// Links to flush at the end of the turn.
     dirty: Vec<u32>,
@@ -122,12 +122,12 @@ const CHECK_PERIOD: Millis = Millis(500);
 /// How long messages that nobody waits for may wait for others to share their frame.
 const LAZINESS: Millis = Millis(1);
 
-impl Bus {
-    pub(super) fn new(now: UnixMillis) -> Bus {
-        Bus {
+impl Peers {
+    pub(super) fn new(now: UnixMillis) -> Peers {
+        Peers {
             links: Slots::new(),
             own: HashMap::default(),
-            peers: 0,
+            inbound: 0,
             last_peer: 0,
             dirty: Vec::new(),
             lazy: Vec::new(),
@@ -174,11 +174,11 @@ impl Bus {
     }
 
     pub(super) fn facts(&self) -> BusFacts<'_> {
-        let up = self.links.iter().filter(|(_, link)| link.is_up()).count() - self.peers;
+        let up = self.links.iter().filter(|(_, link)| link.is_up()).count() - self.inbound;
         BusFacts {
             links_own: up as u64,
             links_connecting: self.connecting.len() as u64,
-            links_peer: self.peers as u64,
+            links_peer: self.inbound as u64,
             output_bytes: self.links.iter().map(|(_, link)| link.output.pending() as u64).sum(),
             links_sealed: self.links.iter().filter(|(_, link)| link.is_sealed()).count() as u64,
             links_tls: self.links.iter().filter(|(_, link)| link.is_certified()).count() as u64,
@@ -284,7 +284,7 @@ impl Bus {
             link.session = self.seal.as_ref().map(Seal::accepting);
             link
         });
-        self.peers += 1;
+        self.inbound += 1;
         if let Err(error) = registered {
             tracing::warn!(%address, %error, "cannot watch a connection of a node");
             self.remove(slot, registry);
@@ -302,7 +302,7 @@ impl Bus {
                 self.own.remove(&id);
                 connect_by.map(|at| self.connecting.remove(&(at, slot)));
             }
-            Side::Peer { .. } => self.peers -= 1,
+            Side::Peer { .. } => self.inbound -= 1,
         }
         if let Err(error) = registry.deregister(&mut link.stream) {
             tracing::debug!(%error, "cannot stop watching a link");
@@ -367,7 +367,7 @@ impl Bus {
     /// Room for one more link of a peer: one that has been silent for so long that its node must be gone makes way, and so does
     /// one that must prove something and has not.
     fn make_room(&mut self, registry: &Registry, now: UnixMillis, silence: Millis) -> bool {
-        if self.peers < MAX_PEER_LINKS {
+        if self.inbound < MAX_PEER_LINKS {
             return true;
         }
         if std::mem::replace(&mut self.made_room, true) {
@@ -395,11 +395,11 @@ struct Opening<'a> {
 impl Server {
     /// Something happened to a link's socket.
     pub(super) fn link_event(&mut self, slot: u32, event: &mio::event::Event) {
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
         if !link.is_up() && !self.finish_connecting(slot) {
             return;
         }
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
         let has_output = link.has_output();
         if event.is_readable() || event.is_read_closed() || event.is_error() {
             link.readable = true;
@@ -410,15 +410,15 @@ impl Server {
             }
         }
         if event.is_writable() && has_output {
-            self.bus.mark_dirty(slot);
+            self.peers.mark_dirty(slot);
         }
     }
 
     /// Tells the engine if a connection is there now. False if it is not.
     fn finish_connecting(&mut self, slot: u32) -> bool {
-        let up = self.bus.finish_connecting(slot, self.poll.registry());
+        let up = self.peers.finish_connecting(slot, self.reactor.registry());
         if let Some(link) = up {
-            self.step(Input::LinkUp { link }, u32::MAX);
+            self.step(Input::LinkUp { link });
         }
         up.is_some()
     }
@@ -437,29 +437,29 @@ impl Server {
                 }
             }
         }
-        self.bus.accept_again.push(offset);
+        self.peers.accept_again.push(offset);
     }
 
     fn admit_peer(&mut self, stream: mio::net::TcpStream, address: SocketAddr) {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let silence = Millis(self.config.cluster_node_timeout.0 * 2);
-        if self.bus.make_room(self.poll.registry(), self.now, silence) {
+        if self.peers.make_room(self.reactor.registry(), self.reactor.now(), silence) {
             tracing::debug!(%address, "a node connected");
-            return self.bus.admit(stream, address, self.poll.registry(), self.now);
+            return self.peers.admit(stream, address, self.reactor.registry(), self.reactor.now());
         }
-        self.bus.traffic.count_cut(crate::admin::Cut::TooMany);
-        if let Some(unsaid) = self.bus.log.due(Said::TooMany, self.now) {
+        self.peers.traffic.count_cut(crate::admin::Cut::TooMany);
+        if let Some(unsaid) = self.peers.log.due(Said::TooMany, self.reactor.now()) {
             tracing::warn!(%address, limit = MAX_PEER_LINKS, unsaid, "refused a link: too many nodes are connected");
         }
     }
 
     /// Goes on with links that had more to say than the turn before took.
     pub(super) fn go_on_with_links(&mut self, resumed: Vec<u32>) {
-        for offset in std::mem::take(&mut self.bus.accept_again) {
+        for offset in std::mem::take(&mut self.peers.accept_again) {
             self.accept_peers(offset);
         }
         for slot in resumed {
-            if let Some(link) = self.bus.links.get_mut(slot) {
+            if let Some(link) = self.peers.links.get_mut(slot) {
                 link.resuming = false;
                 self.serve_link(slot);
             }
@@ -468,8 +468,8 @@ impl Server {
 
     /// The links that are to be gone on with in this turn.
     pub(super) fn take_resumed_links(&mut self) -> Vec<u32> {
-        self.bus.handshake_steps = HANDSHAKE_STEPS;
-        std::mem::take(&mut self.bus.resume)
+        self.peers.handshake_steps = HANDSHAKE_STEPS;
+        std::mem::take(&mut self.peers.resume)
     }
 }
 

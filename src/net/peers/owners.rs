@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use mio::Registry;
 
-use super::Bus;
+use super::Peers;
 use super::claims::Sender;
 use crate::bus::restored_file;
 use crate::config::Configuration;
@@ -55,7 +55,7 @@ impl Owners {
     }
 }
 
-impl Bus {
+impl Peers {
     /// Announces it if this process runs on a restored backup. Called before any link is opened.
     pub(in crate::net) fn note_restore(&mut self, config: &Configuration) {
         let path = restored_file(&config.path_of(config.cluster_config_file.path()));

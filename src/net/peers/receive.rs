@@ -46,20 +46,20 @@ enum Stop {
 impl Server {
     /// Takes in what a link brings, until it is drained or has had its share.
     pub(super) fn serve_link(&mut self, slot: u32) {
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
         if link.identity.is_held() {
             return;
         }
         let via = link.via();
         // The engine may close this link at any message, so what is needed to go on is taken out of it.
         let mut reader = std::mem::replace(&mut link.reader, FrameReader::new(0));
-        self.bus.input_held -= reader.pending();
+        self.peers.input_held -= reader.pending();
         let mut scratch = std::mem::take(&mut self.scratch);
         let stop = self.read_link(slot, via, &mut reader, &mut scratch);
         self.scratch = scratch;
         self.follow_users();
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
-        self.bus.input_held += reader.pending();
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
+        self.peers.input_held += reader.pending();
         link.reader = reader;
         match stop {
             Stop::Gone | Stop::Held => {}
@@ -76,7 +76,7 @@ impl Server {
                 Stop::Drained => {}
                 stop => return stop,
             }
-            let Some(link) = self.bus.links.get_mut(slot) else { return Stop::Gone };
+            let Some(link) = self.peers.links.get_mut(slot) else { return Stop::Gone };
             if !link.readable {
                 return Stop::Drained;
             }
@@ -85,10 +85,10 @@ impl Server {
             }
             let shakes_hands = link.is_shaking_hands();
             if shakes_hands {
-                let Some(left) = self.bus.handshake_steps.checked_sub(1) else { return Stop::Share };
-                self.bus.handshake_steps = left;
+                let Some(left) = self.peers.handshake_steps.checked_sub(1) else { return Stop::Share };
+                self.peers.handshake_steps = left;
             }
-            let n = match read_once(link, scratch, self.now) {
+            let n = match read_once(link, scratch, self.reactor.now()) {
                 Ok(n) => n,
                 Err(error) => {
                     self.cut_unreadable(slot, &error);
@@ -97,10 +97,10 @@ impl Server {
             };
             if shakes_hands {
                 // Frames may have waited for it.
-                self.bus.mark_dirty(slot);
+                self.peers.mark_dirty(slot);
             }
             bytes = bytes.saturating_sub(n);
-            self.bus.traffic.count_input(n);
+            self.peers.traffic.count_input(n);
             reader.feed(&scratch[..n]);
         }
     }
@@ -122,7 +122,7 @@ impl Server {
             let before = self.engine.effort();
             let messages = self.take_frame(slot, via, frame) + self.engine.effort().since(before);
             *share = share.saturating_sub(messages.max(1));
-            match self.bus.links.get(slot) {
+            match self.peers.links.get(slot) {
                 None => return Stop::Gone,
                 Some(link) if link.identity.is_held() => return Stop::Held,
                 Some(_) => {}
@@ -132,9 +132,9 @@ impl Server {
 
     /// Hands the messages of one frame to the engine. Returns what they count against the share.
     fn take_frame(&mut self, slot: u32, via: Via, frame: &mut [u8]) -> usize {
-        self.bus.traffic.count_frame_in();
-        if self.bus.is_sealing() {
-            match self.bus.unseal(slot, frame) {
+        self.peers.traffic.count_frame_in();
+        if self.peers.is_sealing() {
+            match self.peers.unseal(slot, frame) {
                 Ok(Admitted::Frame) => {}
                 Ok(Admitted::Agreement) => return 0,
                 Err(error) => {
@@ -143,7 +143,7 @@ impl Server {
                 }
             }
         }
-        if ClusterMark::excludes(self.bus.mark, frame) {
+        if ClusterMark::excludes(self.peers.mark, frame) {
             self.cut_other_cluster(slot);
             return 0;
         }
@@ -152,14 +152,14 @@ impl Server {
 
     /// The same for a frame that is unsealed and of this cluster.
     pub(super) fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
-        let (header, messages) = match decode(frame, self.now) {
+        let (header, messages) = match decode(frame, self.reactor.now()) {
             Ok(frame) => frame,
             Err(error) => {
                 self.drop_frame(slot, error);
                 return 0;
             }
         };
-        if let (Via::Peer { .. }, Some(link)) = (via, self.bus.links.get_mut(slot)) {
+        if let (Via::Peer { .. }, Some(link)) = (via, self.peers.links.get_mut(slot)) {
             // What is answered on a link of the peer's own; for links of this node the engine tells.
             link.output.set_features(header.features);
             if !link.identity.is(&header.sender) && !self.take_claim(slot, &header, frame) {
@@ -168,11 +168,11 @@ impl Server {
         } else if let Some(note) = LinkNote::of(frame) {
             self.take_note(slot, note);
         }
-        let (mut count, mut notices) = (0, std::mem::take(&mut self.bus.notices));
+        let (mut count, mut notices) = (0, std::mem::take(&mut self.peers.notices));
         for message in messages.take(MAX_BATCH_MESSAGES) {
             match message {
                 Ok(Message::Notice { job, notice }) => {
-                    self.bus.traffic.count_message_in();
+                    self.peers.traffic.count_message_in();
                     notices.push((job, notice));
                     if notices.len() >= NOTICES_AT_ONCE {
                         self.deliver_notices(&header, &mut notices);
@@ -180,7 +180,7 @@ impl Server {
                 }
                 Ok(message) => {
                     self.deliver_notices(&header, &mut notices);
-                    self.bus.traffic.count_message_in();
+                    self.peers.traffic.count_message_in();
                     if matches!((via, &message), (Via::Own(_), Message::Pong { .. }))
                         && !self.take_pong(slot, &header, frame)
                     {
@@ -192,26 +192,26 @@ impl Server {
                     if Server::requests_report(&message) {
                         self.send_report(Input::Message { via, header: &header, message });
                     } else {
-                        self.step(Input::Message { via, header: &header, message }, u32::MAX);
+                        self.step(Input::Message { via, header: &header, message });
                     }
                 }
                 Err(error) => self.drop_frame(slot, error),
             }
             count += 1;
             // What a node says on a link that the engine has just given up is not heard.
-            if self.bus.links.get(slot).is_none() {
+            if self.peers.links.get(slot).is_none() {
                 break;
             }
         }
         self.deliver_notices(&header, &mut notices);
-        self.bus.notices = notices;
+        self.peers.notices = notices;
         count
     }
 
     #[inline]
     fn deliver_notices(&mut self, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
         if !notices.is_empty() {
-            self.step(Input::Notices { sender: &header.sender, notices }, u32::MAX);
+            self.step(Input::Notices { sender: &header.sender, notices });
             notices.clear();
         }
     }
@@ -219,30 +219,30 @@ impl Server {
     /// Records who answers on an own link; its notes came before. False if the link is closed.
     fn take_pong(&mut self, slot: u32, header: &Header, frame: &[u8]) -> bool {
         let sender = Sender::of(header, frame);
-        if self.bus.owners.is_evicted(&sender) {
-            self.bus.lose(slot, self.poll.registry(), "a copy of a live node answers");
+        if self.peers.owners.is_evicted(&sender) {
+            self.peers.lose(slot, self.reactor.registry(), "a copy of a live node answers");
         }
-        let Some(link) = self.bus.links.get_mut(slot) else { return false };
+        let Some(link) = self.peers.links.get_mut(slot) else { return false };
         let address = link.address();
         link.identity.take_pong(sender);
-        self.bus.members.set_reach(address, Reach::Answering);
-        self.bus.members.set_hostname(header.sender, &link.hostname);
-        self.bus.members.set_tls_port(header.sender, link.tls_port);
-        if self.bus.members.address(&header.sender).is_some_and(|(known, _)| known == address) {
-            self.bus.set_owner(sender, self.poll.registry());
+        self.peers.members.set_reach(address, Reach::Answering);
+        self.peers.members.set_hostname(header.sender, &link.hostname);
+        self.peers.members.set_tls_port(header.sender, link.tls_port);
+        if self.peers.members.address(&header.sender).is_some_and(|(known, _)| known == address) {
+            self.peers.set_owner(sender, self.reactor.registry());
         }
         true
     }
 
     fn take_note(&mut self, slot: u32, note: LinkNote<'_>) {
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
         match note {
             LinkNote::Hostname(name) => {
                 Hostname::new(name).unwrap_or_default().as_str().clone_into(&mut link.hostname)
             }
             LinkNote::TlsPort(port) => link.tls_port = port,
             LinkNote::Unconfirmed => {
-                if let Some(unsaid) = self.bus.log.due(Said::RefusedAsUnconfirmed, self.now) {
+                if let Some(unsaid) = self.peers.log.due(Said::RefusedAsUnconfirmed, self.reactor.now()) {
                     tracing::error!(
                         by = %link.address(), unsaid,
                         "the cluster does not accept this node at a new address, since the original may be alive; to replace \
@@ -251,7 +251,7 @@ impl Server {
                 }
             }
             LinkNote::DuplicateId => {
-                if let Some(unsaid) = self.bus.log.due(Said::RefusedAsDuplicate, self.now) {
+                if let Some(unsaid) = self.peers.log.due(Said::RefusedAsDuplicate, self.reactor.now()) {
                     tracing::error!(
                         by = %link.address(), unsaid,
                         "the cluster refuses this process, since another one has its node ID; to replace that one, stop it \
@@ -263,13 +263,13 @@ impl Server {
     }
 
     fn after_share(&mut self, slot: u32) {
-        self.bus.mark_resume(slot);
-        let Some(link) = self.bus.links.get_mut(slot) else { return };
-        let since = *link.busy_since.get_or_insert(self.now);
-        if self.now.since(since) >= BUSY {
-            link.busy_since = Some(self.now);
+        self.peers.mark_resume(slot);
+        let Some(link) = self.peers.links.get_mut(slot) else { return };
+        let since = *link.busy_since.get_or_insert(self.reactor.now());
+        if self.reactor.now().since(since) >= BUSY {
+            link.busy_since = Some(self.reactor.now());
             let address = link.address();
-            if let Some(unsaid) = self.bus.log.due(Said::Busy, self.now) {
+            if let Some(unsaid) = self.peers.log.due(Said::Busy, self.reactor.now()) {
                 tracing::warn!(
                     %address, unsaid,
                     "a node says more than this one takes in; its messages wait their turn"
@@ -281,9 +281,9 @@ impl Server {
     /// Links end all the time. Only those that TLS has refused are worth a warning.
     fn cut_unreadable(&mut self, slot: u32, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
-            self.bus.traffic.count_cut(Cut::Distrusted);
+            self.peers.traffic.count_cut(Cut::Distrusted);
             if let (Some(link), Some(unsaid)) =
-                (self.bus.links.get(slot), self.bus.log.due(Said::Uncertified, self.now))
+                (self.peers.links.get(slot), self.peers.log.due(Said::Uncertified, self.reactor.now()))
             {
                 tracing::warn!(
                     address = %link.address(), error = %tls_advice::explained(error), unsaid,
@@ -291,26 +291,26 @@ impl Server {
                 );
             }
         }
-        self.bus.lose(slot, self.poll.registry(), &error.to_string());
+        self.peers.lose(slot, self.reactor.registry(), &error.to_string());
     }
 
     fn cut_garbage(&mut self, slot: u32, error: BusError) {
-        self.bus.traffic.count_cut(Cut::Garbage);
+        self.peers.traffic.count_cut(Cut::Garbage);
         if let (Some(link), Some(unsaid)) =
-            (self.bus.links.get(slot), self.bus.log.due(Said::Garbage, self.now))
+            (self.peers.links.get(slot), self.peers.log.due(Said::Garbage, self.reactor.now()))
         {
             let address = link.address();
             tracing::warn!(%address, %error, unsaid, "closing a link between nodes: it brings no frames");
         }
-        self.bus.lose(slot, self.poll.registry(), "garbage");
+        self.peers.lose(slot, self.reactor.registry(), "garbage");
     }
 
     /// Nothing that follows would be believed, either. A node that was not understood opens another link.
     fn cut_distrusted(&mut self, slot: u32, error: BusError) {
-        self.bus.traffic.count_dropped(reason(error));
-        self.bus.traffic.count_cut(Cut::Distrusted);
+        self.peers.traffic.count_dropped(reason(error));
+        self.peers.traffic.count_cut(Cut::Distrusted);
         if let (Some(link), Some(unsaid)) =
-            (self.bus.links.get(slot), self.bus.log.due(Said::Distrusted, self.now))
+            (self.peers.links.get(slot), self.peers.log.due(Said::Distrusted, self.reactor.now()))
         {
             let address = link.address();
             tracing::warn!(
@@ -319,23 +319,23 @@ impl Server {
                  same cluster-secret"
             );
         }
-        self.bus.lose(slot, self.poll.registry(), "not proved to be of this cluster");
+        self.peers.lose(slot, self.reactor.registry(), "not proved to be of this cluster");
     }
 
     fn cut_other_cluster(&mut self, slot: u32) {
-        self.bus.traffic.count_cut(Cut::Distrusted);
+        self.peers.traffic.count_cut(Cut::Distrusted);
         if let (Some(link), Some(unsaid)) =
-            (self.bus.links.get(slot), self.bus.log.due(Said::OtherCluster, self.now))
+            (self.peers.links.get(slot), self.peers.log.due(Said::OtherCluster, self.reactor.now()))
         {
             tracing::warn!(address = %link.address(), unsaid, "closing a link between nodes: the other has another cluster-name");
         }
-        self.bus.lose(slot, self.poll.registry(), "of another cluster");
+        self.peers.lose(slot, self.reactor.registry(), "of another cluster");
     }
 
     fn drop_frame(&mut self, slot: u32, error: BusError) {
-        self.bus.traffic.count_dropped(reason(error));
+        self.peers.traffic.count_dropped(reason(error));
         if let (Some(link), Some(unsaid)) =
-            (self.bus.links.get(slot), self.bus.log.due(Said::Dropped, self.now))
+            (self.peers.links.get(slot), self.peers.log.due(Said::Dropped, self.reactor.now()))
         {
             tracing::warn!(address = %link.address(), %error, unsaid, "dropped a frame of another node");
         }
@@ -343,15 +343,15 @@ impl Server {
 
     /// All unfinished frames together take no more than [`MAX_INPUT_HELD`]; the longest goes first.
     fn bound_input(&mut self) {
-        while self.bus.input_held > MAX_INPUT_HELD {
-            let longest = self.bus.links.iter().max_by_key(|(_, link)| link.reader.pending());
+        while self.peers.input_held > MAX_INPUT_HELD {
+            let longest = self.peers.links.iter().max_by_key(|(_, link)| link.reader.pending());
             let Some((slot, link)) = longest else { return };
             let (address, bytes) = (link.address(), link.reader.pending());
-            self.bus.traffic.count_cut(Cut::Stalled);
-            if let Some(unsaid) = self.bus.log.due(Said::Stalled, self.now) {
+            self.peers.traffic.count_cut(Cut::Stalled);
+            if let Some(unsaid) = self.peers.log.due(Said::Stalled, self.reactor.now()) {
                 tracing::warn!(%address, bytes, unsaid, "closing a link between nodes: too many unfinished frames");
             }
-            self.bus.lose(slot, self.poll.registry(), "unfinished frames take too much memory");
+            self.peers.lose(slot, self.reactor.registry(), "unfinished frames take too much memory");
         }
     }
 }

@@ -7,7 +7,7 @@ use mio::Registry;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
-use super::Bus;
+use super::Peers;
 use super::link::Link;
 use crate::bus::{Admitted, BusError, ClusterMark, ClusterSecrets, FrameWriter, LinkNonce, Session};
 use crate::config::{ClusterAuth, ClusterSecret, Configuration, ValueError};
@@ -58,7 +58,7 @@ fn read_secret(path: &Path) -> Result<ClusterSecret, String> {
     }
 }
 
-impl Bus {
+impl Peers {
     /// Seals links with this secret from now on. Links that it would not have let in end, and are opened again.
     fn seal_with(&mut self, secret: ClusterSecret, auth: ClusterAuth, registry: &Registry) {
         let required = auth == ClusterAuth::Required;
@@ -107,10 +107,10 @@ impl Server {
     /// Marks and seals links as this configuration wants it; what is wrong with the file that holds the secret, if something is.
     pub(in crate::net) fn seal_links(&mut self, config: &Configuration) -> Result<(), String> {
         let secret = secret_of(config)?;
-        self.bus.mark = ClusterMark::of(config.cluster_name.bytes());
-        self.bus.links.values_mut().for_each(|link| link.output.set_mark(self.bus.mark));
-        self.bus.seal_with(secret, config.cluster_auth, self.poll.registry());
-        self.step(Input::Control(Control::BusClosed(self.bus.is_closed())), u32::MAX);
+        self.peers.mark = ClusterMark::of(config.cluster_name.bytes());
+        self.peers.links.values_mut().for_each(|link| link.output.set_mark(self.peers.mark));
+        self.peers.seal_with(secret, config.cluster_auth, self.reactor.registry());
+        self.step(Input::Control(Control::BusClosed(self.peers.is_closed())));
         Ok(())
     }
 }

@@ -125,16 +125,16 @@ impl Server {
     pub(in crate::net) fn look_for_seeds(&mut self) {
         let looks = self.engine.looks_for_nodes();
         let Some(resolver) = &mut self.resolver else { return };
-        if resolver.asked || self.now < resolver.next {
+        if resolver.asked || self.reactor.now() < resolver.next {
             return;
         }
         if !looks {
             resolver.delay = FIRST_DELAY;
-            resolver.next = self.now + JOINED_DELAY;
+            resolver.next = self.reactor.now() + JOINED_DELAY;
             return;
         }
         resolver.asked = resolver.questions.send(()).is_ok();
-        resolver.next = self.now + resolver.delay;
+        resolver.next = self.reactor.now() + resolver.delay;
         resolver.delay = Millis(resolver.delay.0 * 2).min(LAST_DELAY);
     }
 
@@ -142,7 +142,7 @@ impl Server {
     pub(in crate::net) fn announce_seeds(&mut self) {
         let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
         let unresolved = UnresolvedSeeds { count, is_pending: count > 0 };
-        self.step(Input::Control(Control::UnresolvedSeeds(unresolved)), u32::MAX);
+        self.step(Input::Control(Control::UnresolvedSeeds(unresolved)));
     }
 
     /// Tells the engine what was found.
@@ -153,8 +153,8 @@ impl Server {
             if is_last {
                 resolver.asked = false;
             }
-            self.step(Input::Control(Control::UnresolvedSeeds(unresolved)), u32::MAX);
-            self.step(Input::Control(Control::Seeds(addresses)), u32::MAX);
+            self.step(Input::Control(Control::UnresolvedSeeds(unresolved)));
+            self.step(Input::Control(Control::Seeds(addresses)));
         }
     }
 }

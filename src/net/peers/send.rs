@@ -2,18 +2,20 @@
 
 use std::net::SocketAddr;
 
+use mio::Registry;
+
 use super::link::{self, Side};
 use super::members::Reach;
-use super::{Bus, Opening};
+use super::{Opening, Peers};
 use crate::admin::Cut;
 use crate::bus::internal::Message;
 use crate::bus::{Features, Header, LinkNote, Notice};
 use crate::config::Configuration;
 use crate::engine::{LinkId, SendTo};
 use crate::net::log_limit::Said;
+use crate::net::reactor::Reactor;
 use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis};
-use mio::Registry;
 
 /// Shortest time that connecting may take.
 const MIN_PATIENCE: Millis = Millis(1_000);
@@ -28,7 +30,14 @@ pub(in crate::net) struct Carrier<'a> {
     pub(in crate::net) now: UnixMillis,
 }
 
-impl Bus {
+impl<'a> Carrier<'a> {
+    #[inline]
+    pub(in crate::net) fn new(reactor: &'a Reactor, config: &'a Configuration) -> Carrier<'a> {
+        Carrier { registry: reactor.registry(), config, now: reactor.now() }
+    }
+}
+
+impl Peers {
     /// Begins to open a link.
     pub(in crate::net) fn open_link(&mut self, id: LinkId, address: SocketAddr, by: Carrier<'_>) {
         if by.config.bus_port().is_none() {
@@ -159,13 +168,15 @@ impl Bus {
 impl Server {
     /// Writes what is to be said on all links: one system call for each, most often.
     pub(in crate::net) fn flush_links(&mut self) {
-        if self.ending.is_some() || self.bus.lazy_until.is_some_and(|until| until <= self.now) {
-            self.bus.wake_lazy();
+        if self.reactor.ending().is_some()
+            || self.peers.lazy_until.is_some_and(|until| until <= self.reactor.now())
+        {
+            self.peers.wake_lazy();
         }
-        for slot in std::mem::take(&mut self.bus.dirty) {
-            if let Some(link) = self.bus.links.get_mut(slot) {
+        for slot in std::mem::take(&mut self.peers.dirty) {
+            if let Some(link) = self.peers.links.get_mut(slot) {
                 link.dirty = false;
-                self.bus.write(slot, self.poll.registry());
+                self.peers.write(slot, self.reactor.registry());
             }
         }
     }

@@ -18,14 +18,14 @@ const NOW: UnixMillis = UnixMillis(1_795_314_519_500);
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Shell {
-    bus: Bus,
+    bus: Peers,
     poll: Poll,
     config: Configuration,
 }
 
 impl Shell {
     fn new() -> Shell {
-        Shell { bus: Bus::new(NOW), poll: Poll::new().unwrap(), config: Configuration::default() }
+        Shell { bus: Peers::new(NOW), poll: Poll::new().unwrap(), config: Configuration::default() }
     }
 
     fn open(&mut self, id: u64, address: SocketAddr) {

@@ -15,30 +15,30 @@ impl Server {
     /// Looks after the links; called once in a turn.
     pub(in crate::net) fn watch_links(&mut self) {
         self.give_up_connecting();
-        if self.now >= self.bus.next_check {
-            self.bus.next_check = self.now + CHECK_PERIOD;
+        if self.reactor.now() >= self.peers.next_check {
+            self.peers.next_check = self.reactor.now() + CHECK_PERIOD;
             self.cut_stalled();
         }
         self.review_claims();
         self.report_lost_links();
-        for slot in std::mem::take(&mut self.bus.unwritten) {
-            self.bus.mark_dirty(slot);
+        for slot in std::mem::take(&mut self.peers.unwritten) {
+            self.peers.mark_dirty(slot);
         }
-        self.bus.made_room = false;
+        self.peers.made_room = false;
     }
 
     fn give_up_connecting(&mut self) {
-        while let Some((at, slot)) = self.bus.connecting.first().copied()
-            && at <= self.now
+        while let Some((at, slot)) = self.peers.connecting.first().copied()
+            && at <= self.reactor.now()
         {
-            self.bus.lose(slot, self.poll.registry(), "connecting took too long");
+            self.peers.lose(slot, self.reactor.registry(), "connecting took too long");
         }
     }
 
     /// Closes links that began a frame and do not go on with it.
     fn cut_stalled(&mut self) {
         let patience = self.config.cluster_node_timeout.max(MIN_STALL);
-        let (now, links) = (self.now, &self.bus.links);
+        let (now, links) = (self.reactor.now(), &self.peers.links);
         let is_stalled = |slot: &u32| {
             links
                 .get(*slot)
@@ -47,24 +47,24 @@ impl Server {
         };
         let stalled: Vec<u32> = links.iter().map(|(slot, _)| slot).filter(is_stalled).collect();
         for slot in stalled {
-            self.bus.traffic.count_cut(Cut::Stalled);
+            self.peers.traffic.count_cut(Cut::Stalled);
             if let (Some(link), Some(unsaid)) =
-                (self.bus.links.get(slot), self.bus.log.due(Said::Stalled, now))
+                (self.peers.links.get(slot), self.peers.log.due(Said::Stalled, now))
             {
                 tracing::warn!(
                     address = %link.address(), bytes = link.reader.pending(), silent_ms = patience.0, unsaid,
                     "closing a link between nodes: it stopped in the middle of a frame"
                 );
             }
-            self.bus.lose(slot, self.poll.registry(), "stalled");
+            self.peers.lose(slot, self.reactor.registry(), "stalled");
         }
     }
 
     /// Tells the engine which of its links ended; those that end meanwhile have their turn in the next turn.
     fn report_lost_links(&mut self) {
-        for _ in 0..self.bus.downs.len() {
-            let Some(link) = self.bus.downs.pop_front() else { return };
-            self.step(Input::LinkDown { link }, u32::MAX);
+        for _ in 0..self.peers.downs.len() {
+            let Some(link) = self.peers.downs.pop_front() else { return };
+            self.step(Input::LinkDown { link });
         }
     }
 }

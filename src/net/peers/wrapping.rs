@@ -9,7 +9,7 @@ use std::sync::Arc;
 use mio::Registry;
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
-use super::Bus;
+use super::Peers;
 use super::link::{Link, Side};
 use crate::config::TlsCluster;
 use crate::tunnel::Tunnel;
@@ -105,7 +105,7 @@ impl Link {
     }
 }
 
-impl Bus {
+impl Peers {
     /// New links use this from now on. Links of a kind that it does not allow end, and are opened again.
     pub(in crate::net) fn encrypt_with(&mut self, tls: Option<LinkTls>, registry: &Registry) {
         let mode = tls.as_ref().map_or(TlsCluster::No, |tls| tls.mode);

@@ -1,6 +1,119 @@
-//! Readiness, time and signals.
+//! What the event loop waits on: readiness, time and signals.
 
-pub(super) mod clock;
-pub(super) mod lateness;
-pub(super) mod signals;
+mod clock;
+mod lateness;
+mod signals;
 pub(super) mod tokens;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::{Events, Poll, Registry, Waker};
+
+use crate::types::{Millis, UnixMillis};
+use clock::{Clock, MAX_SLEEP};
+use lateness::Lateness;
+pub(in crate::net) use signals::{Signal, Signals};
+
+/// The poller and the clock of the event loop.
+pub(in crate::net) struct Reactor {
+    poll: Poll,
+    waker: Arc<Waker>,
+    signals: Signals,
+    clock: Clock,
+    /// The time of this iteration.
+    now: UnixMillis,
+    lateness: Lateness,
+    ending: Option<Ending>,
+}
+
+/// How the loop ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// SHUTDOWN or a signal.
+    Shutdown,
+    /// SHUTDOWN NOSAVE: without waiting for the disk.
+    NoSave,
+    /// DEBUG RESTART: shut down, and start the same program again after this time.
+    Restart(Millis),
+    /// DEBUG CRASH-AND-RECOVER: the same without shutting down.
+    CrashAndRestart(Millis),
+}
+
+impl Reactor {
+    pub(in crate::net) fn new(poll: Poll, waker: Waker, signals: Signals) -> Reactor {
+        let mut clock = Clock::new();
+        let now = clock.tick();
+        Reactor {
+            poll,
+            waker: Arc::new(waker),
+            signals,
+            clock,
+            now,
+            lateness: Lateness::default(),
+            ending: None,
+        }
+    }
+
+    /// Waits for events, and begins an iteration. `has_work` says that input is left from the previous one.
+    pub(in crate::net) fn wait(
+        &mut self,
+        events: &mut Events,
+        timeout: Option<Duration>,
+        has_work: bool,
+    ) -> io::Result<()> {
+        self.poll.poll(events, timeout)?;
+        let last = std::mem::replace(&mut self.now, self.clock.tick());
+        self.lateness.turn_begins(last, self.now, timeout, events.is_empty() && !has_work);
+        Ok(())
+    }
+
+    pub(in crate::net) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    /// What other threads wake the loop with.
+    pub(in crate::net) fn waker(&self) -> &Arc<Waker> {
+        &self.waker
+    }
+
+    #[inline]
+    pub(in crate::net) fn now(&self) -> UnixMillis {
+        self.now
+    }
+
+    pub(in crate::net) fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    /// Reads the clock again, after work that took long.
+    pub(in crate::net) fn tick(&mut self) {
+        self.now = self.clock.tick();
+    }
+
+    /// How long to sleep for a deadline.
+    pub(in crate::net) fn time_until(&mut self, deadline: UnixMillis) -> Duration {
+        self.clock.tick();
+        self.clock.until(deadline).min(MAX_SLEEP)
+    }
+
+    /// Whether timers wait until the input that arrived during a stall is read.
+    pub(in crate::net) fn is_catching_up(&self) -> bool {
+        self.lateness.is_catching_up()
+    }
+
+    pub(in crate::net) fn receive_signal(&mut self, offset: usize) -> Option<Signal> {
+        self.signals.receive(offset)
+    }
+
+    /// Ends the loop after this iteration.
+    pub(in crate::net) fn end(&mut self, ending: Ending) {
+        self.ending = Some(ending);
+    }
+
+    #[inline]
+    pub(in crate::net) fn ending(&self) -> Option<Ending> {
+        self.ending
+    }
+}

@@ -54,7 +54,7 @@ impl Server {
                   DRYRUN, SAVE, LOAD, with its arguments",
             ),
         }
-        self.nodes_file.await_sync(slot);
+        self.storage.await_nodes_sync(slot);
     }
 
     fn acl_set(&mut self, slot: u32, args: &Args<'_>) {
@@ -102,7 +102,7 @@ impl Server {
             None => 10,
         };
         let entries = self.users.denials().take(count).map(|entry| {
-            let age = self.now.since(entry.at).0 as f64 / 1000.0;
+            let age = self.reactor.now().since(entry.at).0 as f64 / 1000.0;
             Value::Map(vec![
                 ("count".into(), Value::Int(entry.count as i64)),
                 ("reason".into(), entry.reason.into()),

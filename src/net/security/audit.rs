@@ -47,7 +47,7 @@ impl Server {
         let file = open(&path);
         let file = file.map_err(|error| format!("audit-log {}: {}", path.display(), os_text(&error)))?;
         if self.audit.replace(file).is_none() {
-            self.clients.monitors.push(LOG_SLOT);
+            self.connections.monitors.push(LOG_SLOT);
         }
         Ok(())
     }
@@ -60,7 +60,7 @@ impl Server {
         let user = self
             .user_of(slot)
             .map_or("default".into(), |user| String::from_utf8_lossy(user.name()).into_owned());
-        let peer = format!("{} {user}", self.clients.acting(slot).about.peer);
+        let peer = format!("{} {user}", self.connections.acting(slot).about.peer);
         let words = match spec.name {
             "cron" => 3,
             // Else harmless values in front could hide a change.
@@ -69,7 +69,7 @@ impl Server {
         };
         let words: Vec<&[u8]> = args.iter().take(words).collect();
         let mut line = Vec::new();
-        trace_line(self.clock.now_us(), &peer, spec.name, words.into_iter(), &mut line);
+        trace_line(self.reactor.clock().now_us(), &peer, spec.name, words.into_iter(), &mut line);
         // Without the sign and the line end of the protocol.
         let text = line.strip_prefix(b"+").unwrap_or(&line).trim_ascii_end();
         let written = self.audit.as_mut().map_or(Ok(()), |file| file.write_all(&[text, b"\n"].concat()));

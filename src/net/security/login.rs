@@ -40,7 +40,7 @@ impl Server {
                 self.log_in(slot, verified);
                 self.reply_ok(slot);
             }
-            None if !self.operator.needs_password => self.refuse(slot, WRONG_PASS.as_bytes()),
+            None if !self.telemetry.needs_password => self.refuse(slot, WRONG_PASS.as_bytes()),
             None => {
                 let name = name.to_vec();
                 self.log_denial(slot, "auth", b"AUTH".to_vec(), name.clone());
@@ -48,7 +48,7 @@ impl Server {
                     return self.refuse_password(slot, WRONG_PASS);
                 }
                 // A connection that had authenticated loses it.
-                let client = self.clients.acting(slot);
+                let client = self.connections.acting(slot);
                 (client.authenticated, client.about.user) = (false, None);
                 self.refuse_password(slot, "ERR invalid password");
             }
@@ -57,7 +57,7 @@ impl Server {
 
     fn log_in(&mut self, slot: u32, verified: Verified) {
         let is_provisional = self.awaits_users();
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         client.about.is_login_provisional = is_provisional;
         match verified {
             // Nothing was proved: a password that is set later must still be given.
@@ -87,12 +87,12 @@ impl Server {
 
     pub(in crate::net) fn quit(&mut self, slot: u32) {
         self.reply_ok(slot);
-        self.clients.close(slot, Closing::AfterReply);
+        self.connections.close(slot, Closing::AfterReply);
     }
 
     /// RESET: as if the connection were new.
     pub(in crate::net) fn reset(&mut self, slot: u32) {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         client.protocol = Protocol::Resp2;
         client.replies = ReplyMode::On;
         client.authenticated = false;
@@ -100,7 +100,7 @@ impl Server {
         client.about.name.clear();
         client.about.transaction = None;
         if std::mem::take(&mut client.is_monitor) {
-            self.clients.monitors.retain(|monitor| *monitor != slot);
+            self.connections.monitors.retain(|monitor| *monitor != slot);
         }
         self.reply(slot, Value::status("RESET"));
     }
@@ -122,7 +122,7 @@ impl Server {
                 if let Some(verified) = handshake.user {
                     self.log_in(slot, verified);
                 }
-                let client = self.clients.acting(slot);
+                let client = self.connections.acting(slot);
                 if let Some(name) = handshake.name {
                     client.about.name = name;
                 }
@@ -130,7 +130,7 @@ impl Server {
                 let greeting = self.greeting(slot);
                 self.reply(slot, greeting);
             }
-            Err(error) if error == WRONG_PASS.as_bytes() && self.operator.needs_password => {
+            Err(error) if error == WRONG_PASS.as_bytes() && self.telemetry.needs_password => {
                 self.refuse_password(slot, WRONG_PASS);
             }
             Err(error) => self.refuse(slot, &error),
@@ -181,7 +181,7 @@ impl Server {
 
     fn greeting(&mut self, slot: u32) -> Value {
         let node = self.engine.me().to_string();
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         let proto = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
         Value::Map(vec![
             ("server".into(), "disque".into()),

@@ -101,7 +101,7 @@ impl Server {
         if unasked.is_empty() {
             return false;
         }
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         client.blocked = true;
         let lookup = Lookup {
             slot,
@@ -112,7 +112,7 @@ impl Server {
             unasked,
             open: BTreeSet::new(),
             unanswered: 0,
-            deadline: self.now,
+            deadline: self.reactor.now(),
             found: BTreeMap::new(),
         };
         self.ask_for_queues(lookup);
@@ -125,7 +125,7 @@ impl Server {
         let first = lookup.unasked.len().saturating_sub(JOBS_AT_ONCE);
         lookup.open = lookup.unasked.drain(first..).collect();
         lookup.unanswered = lookup.open.len() * nodes.len();
-        lookup.deadline = if nodes.is_empty() { self.now } else { self.now + TIMEOUT };
+        lookup.deadline = if nodes.is_empty() { self.reactor.now() } else { self.reactor.now() + TIMEOUT };
         self.lookups.last_number += 1;
         let question = FIRST_NUMBER + self.lookups.last_number;
         for (id, node) in lookup.open.iter().flat_map(|id| nodes.iter().map(move |node| (id, *node))) {
@@ -140,10 +140,10 @@ impl Server {
         if self.lookups.rounds.is_empty() {
             return;
         }
-        let now = self.now;
+        let now = self.reactor.now();
         let over: Vec<_> = self.lookups.rounds.extract_if(.., |_, lookup| lookup.deadline <= now).collect();
         for (_, lookup) in over {
-            let still_waits = self.clients.get(lookup.slot).is_some_and(|client| {
+            let still_waits = self.connections.get(lookup.slot).is_some_and(|client| {
                 client.id == lookup.client && client.blocked && client.closing == Closing::No
             });
             match still_waits {
@@ -156,17 +156,17 @@ impl Server {
 
     fn run_after_lookup(&mut self, lookup: Lookup) {
         let Lookup { slot, spec, mut words, waiting, found, .. } = lookup;
-        self.clients.acting(slot).blocked = false;
+        self.connections.acting(slot).blocked = false;
         self.lookups.found = found;
         let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
         self.run_judged(slot, spec, Args::new(&spans, &[], &mut words), waiting);
         for (id, queue) in std::mem::take(&mut self.lookups.found) {
             self.engine.set_queue_of_outcome(id, &queue);
         }
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         if !client.blocked {
             client.end_skip();
-            self.clients.mark_resume(slot);
+            self.connections.mark_resume(slot);
         }
     }
 }

@@ -30,7 +30,7 @@ pub(in crate::net) enum Standing {
 impl Server {
     /// Who is at the other end, if that is known: a user that has logged in, or the default user if it has no password.
     pub(in crate::net) fn user_of(&self, slot: u32) -> Option<&Arc<User>> {
-        let known = self.clients.get(slot).and_then(|client| client.about.user.as_ref());
+        let known = self.connections.get(slot).and_then(|client| client.about.user.as_ref());
         let open = || self.users.is_open(self.config.requirepass.bytes()).then(|| self.users.default_user());
         known.or_else(open)
     }
@@ -47,7 +47,7 @@ impl Server {
         let Some(user) = self.user_of(slot).map(Arc::clone) else { return Err(CommandError::NoAuth) };
         if user.is_unrestricted() {
             // A connection that has proved nothing is judged anew when the default user changes.
-            self.clients.acting(slot).authenticated = true;
+            self.connections.acting(slot).authenticated = true;
             return Ok(Standing::Unrestricted);
         }
         let may = user.may_send(spec, args);
@@ -56,7 +56,7 @@ impl Server {
 
     /// Whether the requests of a client are checked against its user's queues.
     pub(in crate::net) fn is_restricted(&mut self, slot: u32) -> bool {
-        self.operator.needs_password && !self.clients.acting(slot).authenticated
+        self.telemetry.needs_password && !self.connections.acting(slot).authenticated
     }
 
     /// Hands a request to the engine if it asks for no more than the user's queues.
@@ -206,22 +206,22 @@ impl Server {
         object: Vec<u8>,
         username: Vec<u8>,
     ) {
-        let peer = self.clients.acting(slot).about.peer.clone();
-        self.users.log(LogEntry { count: 1, reason, object, username, peer, at: self.now });
+        let peer = self.connections.acting(slot).about.peer.clone();
+        self.users.log(LogEntry { count: 1, reason, object, username, peer, at: self.reactor.now() });
     }
 
     /// Users or the password have changed: all connections are judged anew. Those of users that are gone end. So do those
     /// that have lost a right while they wait, watch or hold commands that were judged by the old rights.
     pub(in crate::net) fn rights_changed(&mut self, earlier_default: &Arc<User>) {
-        self.operator.has_users = self.users.are_told();
-        self.operator.configure(&self.config);
+        self.telemetry.has_users = self.users.are_told();
+        self.telemetry.configure(&self.config);
         self.configure_http();
         let anybody = self
             .users
             .is_open(self.config.requirepass.bytes())
             .then(|| Arc::clone(self.users.default_user()));
-        for slot in self.clients.slots() {
-            let client = self.clients.acting(slot);
+        for slot in self.connections.slots() {
+            let client = self.connections.acting(slot);
             let earlier = client.about.user.clone();
             let now = earlier.as_ref().map_or(anybody.as_ref(), |user| self.users.get(user.name()));
             let has_lost =
@@ -235,9 +235,9 @@ impl Server {
             client.about.user = earlier.and(now.cloned());
             client.authenticated = client.about.user.as_ref().is_some_and(|user| user.is_unrestricted());
             if is_gone || (has_lost && is_midway) {
-                self.clients.monitors.retain(|monitor| *monitor != slot);
+                self.connections.monitors.retain(|monitor| *monitor != slot);
                 self.withdraw(slot);
-                self.clients.close(slot, Closing::AfterReply);
+                self.connections.close(slot, Closing::AfterReply);
             }
         }
     }

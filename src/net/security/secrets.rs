@@ -129,7 +129,7 @@ fn forbid_core_dumps() {
 impl Server {
     /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
     pub(in crate::net) fn read_files_again(&mut self) {
-        match self.operator.log.reopen() {
+        match self.telemetry.log.reopen() {
             Ok(()) => tracing::info!("log file opened again"),
             Err(error) => tracing::error!(%error, "cannot open the log file again"),
         }

@@ -90,14 +90,14 @@ impl Server {
             return Err("There is no room for more users, whose rules may take 4 MB in all".to_owned());
         }
         let changes = !change.set.is_empty() || !change.removed.is_empty();
-        if changes && !self.engine.is_alone() && !self.bus.is_closed() {
+        if changes && !self.engine.is_alone() && !self.peers.is_closed() {
             tracing::warn!(
                 "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
             );
         }
-        self.step(Input::Control(Control::Users(Box::new(change))), u32::MAX);
+        self.step(Input::Control(Control::Users(Box::new(change))));
         self.follow_users();
-        match self.nodes_file.is_behind() {
+        match self.storage.is_nodes_file_behind() {
             true => Err("The change holds, but the node table cannot be saved; the log says why".to_owned()),
             false => Ok(()),
         }

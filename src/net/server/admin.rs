@@ -4,11 +4,12 @@ use std::io;
 use std::path::Path;
 
 use crate::config::{Configuration, SetError, Setting, SettingSet};
-use crate::engine::internal::{Control, Input};
+use crate::engine::Persistence;
+use crate::engine::internal::{Control, Input, Request};
 use crate::net::connections::client_budget;
 use crate::net::process::{self, os_text};
 use crate::net::server::Server;
-use crate::net::storage::Purpose;
+use crate::net::storage::{AofError, Purpose};
 use crate::net::{durable, secrets};
 use crate::resp::Value;
 use crate::types::Args;
@@ -43,8 +44,8 @@ impl Server {
                 }
             }
             (b"resetstat", 2) => {
-                self.operator.reset_stats();
-                self.bus.traffic.reset();
+                self.telemetry.reset_stats();
+                self.peers.traffic.reset();
                 self.reply_ok(slot);
             }
             (b"rewrite", 2) => match self.config_rewrite() {
@@ -84,20 +85,20 @@ impl Server {
         let engine = changed.engine();
         let tell_engine = engine != self.config.engine();
         self.config = changed;
-        self.operator.changed.insert(parameter);
-        self.operator.configure(&self.config);
+        self.telemetry.changed.insert(parameter);
+        self.telemetry.configure(&self.config);
         self.guard.budget = client_budget(&self.config);
         self.effects.set_reply_limit(self.guard.budget);
         if parameter == Setting::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }
         self.configure_http();
-        if parameter == Setting::RequirePass && self.operator.has_users {
+        if parameter == Setting::RequirePass && self.telemetry.has_users {
             self.rights_changed(&self.users.default_user().clone());
         }
-        self.change_sync_policy();
+        self.storage.change_sync_policy(&self.config);
         if tell_engine {
-            self.step(Input::Control(Control::Settings(engine)), u32::MAX);
+            self.step(Input::Control(Control::Settings(engine)));
         }
         tracing::info!(parameter = parameter.name(), "configuration changed");
         Ok(())
@@ -115,7 +116,7 @@ impl Server {
             },
             Setting::AppendOnly => self.switch_file(changed),
             Setting::LogLevel => {
-                self.operator.log.set_level(changed.loglevel);
+                self.telemetry.log.set_level(changed.loglevel);
                 Ok(())
             }
             _ => Ok(()),
@@ -124,17 +125,17 @@ impl Server {
 
     fn switch_file(&mut self, changed: &Configuration) -> Result<(), SetError> {
         if !changed.appendonly {
-            self.turn_off_file();
+            self.turn_off_aof();
             return Ok(());
         }
-        self.turn_on_file(Purpose::ToStay).map_err(|error| {
+        self.turn_on_aof(Purpose::ToStay).map_err(|error| {
             tracing::error!(%error, "the append-only file cannot be turned on");
             SetError::AppendOnly
         })
     }
 
     pub(in crate::net) fn config_rewrite(&mut self) -> Result<(), String> {
-        let Some(path) = self.operator.config_path.clone() else {
+        let Some(path) = self.telemetry.config_path.clone() else {
             return Err("The server is running without a config file".to_owned());
         };
         self.rewrite_file(&path).map_err(|error| {
@@ -152,7 +153,76 @@ impl Server {
         };
         // A file that cannot be decoded is not rewritten.
         crate::types::text::decode(&old)?;
-        let new = self.config.rewrite(&old, self.operator.changed);
+        let new = self.config.rewrite(&old, self.telemetry.changed);
         if new == old { Ok(()) } else { durable::update(path, &new) }
+    }
+
+    fn turn_on_aof(&mut self, purpose: Purpose) -> Result<(), AofError> {
+        if let Some(persistence) =
+            self.storage.turn_on(purpose, &mut self.engine, &self.config, &self.reactor)?
+        {
+            self.step(Input::Control(Control::Persist(persistence)));
+            self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
+        }
+        Ok(())
+    }
+
+    /// Waits for the disk. Whoever waited for the AOF is answered if all of it is written.
+    pub(super) fn turn_off_aof(&mut self) {
+        let Some(all_written) = self.storage.turn_off(&self.engine, &self.config) else { return };
+        self.step(Input::Control(Control::Persist(Persistence::Off)));
+        self.step(Input::Control(Control::DiskFailing(false)));
+        self.connections.end_holding(all_written);
+    }
+
+    /// BGREWRITEAOF.
+    pub(in crate::net) fn ask_for_rewrite(&mut self) -> Result<(), &'static [u8]> {
+        if self.storage.has_aof() {
+            return self.storage.ask_for_rewrite(&self.engine, &self.config, self.reactor.now());
+        }
+        self.turn_on_aof(Purpose::Once).map_err(|error| {
+            tracing::error!(%error, "the append-only file cannot be written");
+            b"ERR Can't write the append-only file. Check server logs.".as_slice()
+        })
+    }
+
+    /// SHUTDOWN REWRITE-AOF. If it fails, the server goes on, and so does its AOF.
+    pub(in crate::net) fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
+        if self.storage.is_loading() {
+            return Ok(());
+        }
+        self.turn_off_aof();
+        let result = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now());
+        if result.is_err()
+            && self.config.appendonly
+            && let Err(error) = self.turn_on_aof(Purpose::ToStay)
+        {
+            tracing::error!(%error, "the append-only file cannot be written any more");
+        }
+        result
+    }
+
+    /// Writes and syncs everything at a clean shutdown.
+    pub(in crate::net) fn close_aof(&mut self) {
+        self.reactor.tick();
+        // A file whose clock was set has wrong times, and one without its base lacks jobs.
+        let needs_rewrite = self.follow_wall_clock() || self.storage.awaits_base();
+        self.turn_off_aof();
+        if needs_rewrite
+            && let Err(error) = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now())
+        {
+            tracing::error!(%error, "the append-only file could not be finished");
+        }
+    }
+
+    /// DEBUG LOADAOF: forgets everything and loads it again, here and now.
+    pub(in crate::net) fn load_again(&mut self) -> Result<(), AofError> {
+        self.turn_off_aof();
+        self.query(Request::FlushAll);
+        self.storage.begin_loading(&self.engine, &self.config, self.reactor.now())?;
+        while self.storage.is_loading() {
+            self.continue_loading()?;
+        }
+        Ok(())
     }
 }

@@ -44,13 +44,13 @@ impl Server {
             Err(NotAdmitted::Refused(error)) => self.reject(slot, &error.text()),
             Err(NotAdmitted::Restricted(spec)) => self.execute_within_limits(slot, spec, args),
         }
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         if !client.blocked {
             client.end_skip();
         } else if client.last_command.is_some_and(CommandSpec::adds_a_job) && client.replies == ReplyMode::On
         {
             // Others may be added while its copies are made, so that one connection can keep a cluster busy.
-            self.clients.await_answer(slot);
+            self.connections.await_answer(slot);
         }
     }
 
@@ -61,8 +61,8 @@ impl Server {
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, NotAdmitted> {
         let spec = command::internal::resolve(&self.commands, args)?;
-        let client = self.clients.acting(slot);
-        if self.operator.needs_password
+        let client = self.connections.acting(slot);
+        if self.telemetry.needs_password
             && !client.authenticated
             && !spec.is_allowed_without_auth()
             && let Standing::Restricted = self.check_rights(slot, spec, args)?
@@ -76,7 +76,7 @@ impl Server {
     #[cold]
     #[inline(never)]
     fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
-        let is_queued = self.clients.acting(slot).about.transaction.is_some();
+        let is_queued = self.connections.acting(slot).about.transaction.is_some();
         if is_queued && let Err(text) = self.authorize_queued(slot, spec, args.iter()) {
             return self.reject(slot, &text);
         }
@@ -95,21 +95,21 @@ impl Server {
         spec: &'static CommandSpec,
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, CommandError> {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         client.last_command = Some(spec);
         if spec.needs_working_aof()
-            && let Some(why) = self.aof.failure()
+            && let Some(why) = self.storage.aof_failure()
         {
             return Err(CommandError::AofBroken(why.to_owned()));
         }
-        if self.aof.load.is_some() && !spec.is_allowed_while_loading() {
+        if self.storage.is_loading() && !spec.is_allowed_while_loading() {
             return Err(CommandError::Loading);
         }
         match client.about.transaction.as_mut() {
             Some(transaction) if !spec.flags.has(Flags::AT_ONCE) => {
                 transaction.keep(spec, args)?;
-                self.clients.count_held(slot);
-                self.clients.reply_value(slot, &Value::status("QUEUED"));
+                self.connections.count_held(slot);
+                self.connections.reply_value(slot, &Value::status("QUEUED"));
                 Ok(None)
             }
             _ => Ok(Some(spec)),
@@ -124,19 +124,19 @@ impl Server {
         args: Args<'_>,
         waiting: Waiting,
     ) {
-        if !self.clients.monitors.is_empty() {
+        if !self.connections.monitors.is_empty() {
             self.show_monitors(slot, spec, &args);
         }
-        match self.operator.begin(spec, args.len()) {
+        match self.telemetry.begin(spec, args.len()) {
             Timing::Untimed => self.run_spec(slot, spec, args, waiting),
             Timing::Sample(begin) => {
                 self.run_spec(slot, spec, args, waiting);
-                self.operator.sampled(spec, begin.elapsed());
+                self.telemetry.sampled(spec, begin.elapsed());
             }
             Timing::Each(begin) => {
-                let kept = self.operator.keep_args(spec, &args);
+                let kept = self.telemetry.keep_args(spec, &args);
                 self.run_spec(slot, spec, args, waiting);
-                self.operator.ended(spec, begin.elapsed(), kept, self.now);
+                self.telemetry.ended(spec, begin.elapsed(), kept, self.reactor.now());
             }
         }
     }
@@ -178,51 +178,51 @@ impl Server {
         if self.config.http_page {
             self.note_fetched_queues(slot, &request);
         }
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         client.blocked = true;
         let input = Input::Request { client: client.id, request };
-        self.step(input, slot);
+        self.step_for(Some(slot), input);
     }
 
     /// Takes back the request that the client waits for: nothing is handed to it any more.
     pub(in crate::net) fn withdraw(&mut self, slot: u32) {
-        let asked: Vec<ClientId> = self.clients.acting(slot).asked().collect();
-        self.clients.acting(slot).blocked = false;
+        let asked: Vec<ClientId> = self.connections.acting(slot).asked().collect();
+        self.connections.acting(slot).blocked = false;
         for client in asked {
-            self.step(Input::ClientGone { client }, u32::MAX);
+            self.step(Input::ClientGone { client });
         }
     }
 
     /// Answers with an error; the text begins with its code.
     pub(in crate::net) fn refuse(&mut self, slot: u32, text: &[u8]) {
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         if client.replies == ReplyMode::On {
             client.answer_in_order(|output| write::error(output.bytes_mut(), text));
         }
-        self.clients.mark_dirty(slot);
+        self.connections.mark_dirty(slot);
     }
 
     pub(in crate::net) fn reply_ok(&mut self, slot: u32) {
-        self.clients.reply_value(slot, &Value::ok());
+        self.connections.reply_value(slot, &Value::ok());
     }
 
     /// Shows the command to everybody who watches (MONITOR), before it runs.
     fn show_monitors(&mut self, slot: u32, spec: &CommandSpec, args: &Args<'_>) {
         self.audit(slot, spec, args);
-        if self.audit.is_some() && self.clients.monitors.len() == 1 {
+        if self.audit.is_some() && self.connections.monitors.len() == 1 {
             return;
         }
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         let peer = match client.about.peer.strip_suffix(":0") {
             Some(path) if client.stream.is_unix() => format!("unix:{path}"),
             _ => client.about.peer.clone(),
         };
         let mut line = Vec::new();
-        trace_line(self.clock.now_us(), &peer, spec.name, args.iter(), &mut line);
-        for monitor in self.clients.monitors.clone() {
-            if let Some(client) = self.clients.get_mut(monitor) {
+        trace_line(self.reactor.clock().now_us(), &peer, spec.name, args.iter(), &mut line);
+        for monitor in self.connections.monitors.clone() {
+            if let Some(client) = self.connections.get_mut(monitor) {
                 client.output.bytes_mut().extend_from_slice(&line);
-                self.clients.mark_dirty(monitor);
+                self.connections.mark_dirty(monitor);
             }
         }
     }

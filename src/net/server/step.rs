@@ -1,103 +1,247 @@
-//! Performing the effects of a step.
+//! Steps of the engine: performs their effects, and passes on what links and disks have to report.
 
 use super::Server;
-use crate::bus::NodesConf;
 use crate::bus::internal::Durability;
-use crate::engine::internal::{Effect, Engine, Outgoing, Refusal, Reply};
-use crate::net::peers::Carrier;
-use crate::net::process::os_text;
+use crate::config::Setting;
+use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, Request, SpillInput};
+use crate::engine::{ClientId, Persistence};
+use crate::net::connections::Cause;
+use crate::net::peers::{self, Carrier};
+use crate::net::reactor::tokens;
 use crate::net::security::filter;
-use crate::net::storage::NodesFile;
-use crate::types::UnixMillis;
+use crate::net::storage::AofError;
 
 impl Server {
-    /// Performs the effects at hand, in order.
-    pub(in crate::net) fn perform(&mut self, acting: u32) {
+    /// Hands an input to the engine and performs the effects. No client's request is being run.
+    pub(in crate::net) fn step(&mut self, input: Input<'_>) {
+        self.step_for(None, input);
+    }
+
+    #[inline]
+    pub(in crate::net) fn step_for(&mut self, requester: Option<u32>, input: Input<'_>) {
+        self.effects.clear();
+        self.engine.step(self.reactor.now(), input, &mut self.effects);
+        self.perform(requester);
+    }
+
+    /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
+    pub(in crate::net) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
+        self.step(Input::Request { client: ClientId::NOBODY, request });
+        self.effects.iter().find_map(|effect| match effect {
+            Effect::Reply { client: ClientId::NOBODY, reply } => Some(reply),
+            _ => None,
+        })
+    }
+
+    /// Performs the effects of the last step, in order.
+    pub(in crate::net) fn perform(&mut self, requester: Option<u32>) {
         if self.effects.needs_reads() {
-            self.spill.begin_reads(&mut self.effects);
+            self.storage.begin_reads(&mut self.effects);
         }
-        let hold = self.aof.append(&self.effects);
-        self.clients.hold = hold;
+        let hold = self.storage.append(&self.effects);
+        let cause = Cause { requester, hold };
         let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
-        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
+        let by = Carrier::new(&self.reactor, &self.config);
         for effect in self.effects.iter() {
             match (effect, &unsaved) {
                 // Nobody is told OK about a change that a restart would forget.
                 (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
-                    self.clients.reply_failure(*client, why, acting);
+                    self.connections.reply_failure(*client, why, cause);
                 }
                 // Nor is another node told that tombstones are stored.
                 (Effect::Send { message: Outgoing::Other(message), .. }, _)
                     if (has_saved && message.durability() == Durability::AfterLogAndNodeTable)
-                        && (unsaved.is_some() || self.nodes_file.sync(&self.engine, self.now).is_err()) => {}
+                        && (unsaved.is_some()
+                            || !self.storage.try_sync_nodes_file(&self.engine, self.reactor.now())) => {}
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
-                    self.lookups.take_answer(*question, piece, self.now);
+                    self.lookups.take_answer(*question, piece, self.reactor.now());
                 }
                 (Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) }, _) => {
-                    self.clients.reply_failure(*client, &self.out_of_memory_text(), acting);
+                    self.connections.reply_failure(
+                        *client,
+                        &self.storage.out_of_memory_text(&self.engine, &self.config),
+                        cause,
+                    );
                 }
                 (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
-                    self.clients.reply_hello(*client, (me, nodes), &self.bus.members, &self.config, acting);
+                    self.connections.reply_hello(
+                        *client,
+                        (me, nodes),
+                        &self.peers.members,
+                        &self.config,
+                        cause,
+                    );
                 }
                 (Effect::Reply { client, reply: Reply::Words(rows) }, _)
                     if let Some(right) = self.listing =>
                 {
-                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
+                    let user = self.connections.user(*client).unwrap_or(self.users.default_user());
                     let reply = filter::narrowed_rows(rows, user, right);
-                    self.clients.reply(*client, &reply, &self.effects, acting, self.config.client_port());
+                    self.connections.reply(*client, &reply, &self.effects, cause, self.config.client_port());
                 }
                 (Effect::Reply { client, reply }, _) if filter::may_tell_of_others(reply) => {
-                    let user = self.clients.user(*client).unwrap_or(self.users.default_user());
+                    let user = self.connections.user(*client).unwrap_or(self.users.default_user());
                     let narrowed = filter::narrowed(reply, user, &self.engine);
                     let reply = narrowed.as_ref().unwrap_or(reply);
-                    self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());
+                    self.connections.reply(*client, reply, &self.effects, cause, self.config.client_port());
                 }
                 (Effect::Reply { client, reply }, _) => {
-                    self.clients.reply(*client, reply, &self.effects, acting, self.config.client_port());
+                    self.connections.reply(*client, reply, &self.effects, cause, self.config.client_port());
                 }
                 (Effect::Send { to, message }, _)
-                    if self.spill.messages.take(*to, message, &self.effects, hold, self.now) => {}
+                    if self.storage.defer_message(*to, message, &self.effects, hold, self.reactor.now()) => {}
                 (Effect::Send { to, message }, _) => {
                     let (promises, message) = (message.is_promise(), self.effects.message(message));
                     let header = header.get_or_insert_with(|| self.engine.header());
                     if promises && !hold.is_none() {
-                        self.aof.hold_back(hold, *to, &message);
+                        self.storage.hold_message(hold, *to, &message);
                     } else {
-                        self.bus.send(*to, header, &message, by);
+                        self.peers.send(*to, header, &message, by);
                     }
                 }
-                (Effect::OpenLink { link, address }, _) => self.bus.open_link(*link, *address, by),
-                (Effect::CloseLink { link }, _) => self.bus.close_link(*link, by),
-                (Effect::PeerFeatures { link, features }, _) => self.bus.set_features(*link, *features),
-                (Effect::WriteSegment(segment), _) => self.spill.writes.built.push(segment.clone()),
-                (Effect::CorruptBodyDropped, _) => self.spill.reads.corrupt += 1,
+                (Effect::OpenLink { link, address }, _) => self.peers.open_link(*link, *address, by),
+                (Effect::CloseLink { link }, _) => self.peers.close_link(*link, by),
+                (Effect::PeerFeatures { link, features }, _) => self.peers.set_features(*link, *features),
+                (Effect::WriteSegment(segment), _) => self.storage.add_segment(segment),
+                (Effect::CorruptBodyDropped, _) => self.storage.count_corrupt_body(),
                 (Effect::SaveNodes(conf), _) => {
-                    let saved = self.nodes_file.store_for(acting, conf, &self.engine, self.now);
+                    let saved = self.storage.store_nodes(conf, &self.engine, self.reactor.now());
+                    requester.into_iter().for_each(|slot| self.storage.await_nodes_sync(slot));
                     if !conf.nodes.is_empty() {
-                        self.bus.members.update(conf);
+                        self.peers.members.update(conf);
                     }
                     (has_saved, unsaved) = (true, saved.err().or(unsaved));
                 }
             }
         }
     }
-}
 
-impl NodesFile {
-    /// Stores changes for the client that acts. An error is the reply for those who would be told OK.
-    fn store_for(
-        &mut self,
-        acting: u32,
-        conf: &NodesConf,
-        engine: &Engine,
-        now: UnixMillis,
-    ) -> Result<(), String> {
-        let saved = self.store(conf, engine, now);
-        self.await_sync(acting);
-        saved.map_err(|error| {
-            tracing::error!(%error, "cannot save the node table");
-            format!("ERR error saving the cluster node config: {}", os_text(&error))
-        })
+    /// The writer of the AOF has got further, or fails, or a rewrite goes on.
+    pub(super) fn disk_event(&mut self) {
+        if !self.storage.has_aof() {
+            return;
+        }
+        if let Some(is_failing) = self.storage.update_health() {
+            self.step(Input::Control(Control::DiskFailing(is_failing)));
+        }
+        if self.storage.take_rewrite_events(&self.engine, self.reactor.now()) {
+            self.turn_off_aof();
+        }
+        self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
+        self.release_held();
+    }
+
+    /// Sends the replies and messages whose records are safe.
+    pub(super) fn release_held(&mut self) {
+        if !self.connections.holds_output() && !self.storage.holds_messages() {
+            return;
+        }
+        self.storage.await_progress();
+        self.storage.release_messages(
+            &mut self.peers,
+            &self.engine,
+            Carrier::new(&self.reactor, &self.config),
+        );
+        self.connections.release_held(&self.storage);
+        self.flush_dirty();
+    }
+
+    /// Reports written segments to the engine, and lets it build new ones.
+    pub(super) fn write_segments(&mut self) {
+        let now = self.reactor.now();
+        for number in self.storage.take_segment_reports(&mut self.engine, &self.config, &mut self.slack, now)
+        {
+            self.step(Input::Spill(SpillInput::Written { number, result: None }));
+        }
+        self.storage.set_spill_limits(&mut self.engine, &self.config);
+        for (number, result) in self.storage.take_durable_segments(now) {
+            let is_unused = result.is_none();
+            self.step(Input::Spill(SpillInput::Written { number, result }));
+            if is_unused {
+                self.storage.discard_segment(number, &mut self.engine);
+            }
+        }
+        if self.engine.segments().next_work().is_some_and(|at| at <= now) {
+            self.step(Input::Spill(SpillInput::Work));
+            for number in self.storage.write_segments(&self.config, &self.reactor) {
+                self.step(Input::Spill(SpillInput::Written { number, result: None }));
+            }
+        }
+        if self.storage.update_throttle(&self.engine) {
+            self.resume_held_clients();
+        }
+    }
+
+    /// Continues whatever has waited for spilled bodies.
+    pub(super) fn finish_reads(&mut self) {
+        let finished = self.storage.take_finished_reads(&mut self.engine);
+        // Links close first, so that what the engine says about a corrupt body is not lost with them.
+        let by = Carrier::new(&self.reactor, &self.config);
+        for link in self.storage.release_spilled_messages(&mut self.peers, &self.engine, by) {
+            self.step(Input::LinkDown { link });
+        }
+        for body in finished.iter().filter(|body| body.failure().is_some()) {
+            self.storage.count_failed_read(body, self.reactor.now());
+            self.step(Input::Spill(SpillInput::ReadFailed(body)));
+        }
+        if let Some(jobs) = self.connections.leases_to_renew() {
+            self.step(Input::Spill(SpillInput::RenewLeases(&jobs)));
+        }
+        if !finished.is_empty() {
+            self.connections.bodies_arrived();
+        }
+        for fetch in self.storage.take_complete_fetches() {
+            self.step(Input::Spill(SpillInput::Resume(Box::new(fetch))));
+        }
+    }
+
+    /// Loads a slice of the AOF. After the last one, the server begins its work.
+    pub(super) fn continue_loading(&mut self) -> Result<(), AofError> {
+        if !self.storage.load_slice(&mut self.engine, self.reactor.waker())? {
+            return Ok(());
+        }
+        let has_lost_records =
+            self.storage.finish_loading(&mut self.engine, &self.config, &mut self.reactor)?;
+        self.connections.set_time(self.reactor.now());
+        if !std::mem::replace(&mut self.hears_peers, true) {
+            peers::register(&mut self.bus_listeners, self.reactor.registry(), tokens::bus_listener)
+                .map_err(AofError::Io)?;
+        }
+        if self.config.appendonly {
+            self.step(Input::Control(Control::Persist(Persistence::On)));
+        }
+        // Not earlier: if the file cannot be written, the next start must queue everything again.
+        self.end_of_enqueue_once();
+        if has_lost_records {
+            self.step(Input::Control(Control::RecordsLost));
+        }
+        self.follow_barrier();
+        crate::net::announce(self);
+        Ok(())
+    }
+
+    /// `aof-enqueue-jobs-once` turns itself off, in the file too.
+    fn end_of_enqueue_once(&mut self) {
+        if !self.config.aof_enqueue_jobs_once {
+            return;
+        }
+        self.config.aof_enqueue_jobs_once = false;
+        self.telemetry.changed.insert(Setting::AofEnqueueJobsOnce);
+        if self.telemetry.config_path.is_some()
+            && let Err(error) = self.config_rewrite()
+        {
+            tracing::error!(error, "aof-enqueue-jobs-once could not be turned off in the configuration file");
+        }
+    }
+
+    /// Tells the engine if the wall clock was set. True if the AOF must be rewritten for that.
+    pub(super) fn follow_wall_clock(&mut self) -> bool {
+        let ahead = self.reactor.clock().wall_ahead();
+        let was_set = self.storage.follow_wall_clock(ahead);
+        if was_set {
+            self.step(Input::Control(Control::WallClock { ahead }));
+        }
+        was_set && self.storage.has_aof()
     }
 }

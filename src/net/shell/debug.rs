@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::command::internal::integer;
 use crate::engine::internal::Request;
-use crate::net::server::{Ending, Server};
+use crate::net::reactor::Ending;
+use crate::net::server::Server;
 use crate::resp::Value;
 use crate::types::{Args, Millis};
 
@@ -23,11 +24,11 @@ impl Server {
                 Err(contradiction) => self.refuse(slot, format!("ERR {contradiction}").as_bytes()),
             },
             (b"loop-histogram", 2) => {
-                let rows = self.operator.turns.render();
+                let rows = self.telemetry.turns.render();
                 self.reply(slot, rows);
             }
             (b"loop-cpu", 2) => {
-                let micros = self.operator.loop_cpu.take_longest().as_micros();
+                let micros = self.telemetry.loop_cpu.take_longest().as_micros();
                 self.reply(slot, Value::Int(micros as i64));
             }
             (b"restart", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::Restart),
@@ -77,6 +78,6 @@ impl Server {
 
     /// What was set at run time is to hold after a restart, if there is a file to write it to.
     fn keep_config(&mut self) -> bool {
-        self.operator.config_path.is_none() || self.config_rewrite().is_ok()
+        self.telemetry.config_path.is_none() || self.config_rewrite().is_ok()
     }
 }

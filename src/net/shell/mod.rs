@@ -3,7 +3,8 @@
 mod debug;
 
 use super::connections::Closing;
-use super::server::{Ending, Server};
+use super::reactor::Ending;
+use super::server::Server;
 use crate::command::internal::{CommandError, ShellCommand, command_reply};
 use crate::command::write_command_info;
 use crate::resp::Value;
@@ -24,11 +25,11 @@ impl Server {
             ShellCommand::Client => self.client_command(slot, args),
             ShellCommand::Acl => self.acl_command(slot, &args),
             ShellCommand::Slowlog => {
-                let answer = self.operator.slowlog.answer(&args);
+                let answer = self.telemetry.slowlog.answer(&args);
                 self.reply(slot, answer);
             }
             ShellCommand::Latency => {
-                let answer = self.operator.latency.answer(&args, self.now);
+                let answer = self.telemetry.latency.answer(&args, self.reactor.now());
                 self.reply(slot, answer);
             }
             ShellCommand::Monitor => self.monitor(slot),
@@ -49,7 +50,7 @@ impl Server {
     }
 
     pub(in crate::net) fn reply(&mut self, slot: u32, value: Value) {
-        self.clients.reply_value(slot, &value);
+        self.connections.reply_value(slot, &value);
     }
 
     fn syntax_error(&mut self, slot: u32) {
@@ -57,10 +58,10 @@ impl Server {
     }
 
     fn command(&mut self, slot: u32, args: &Args<'_>) {
-        let protocol = self.clients.acting(slot).protocol;
+        let protocol = self.connections.acting(slot).protocol;
         if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"info")) {
             return self
-                .clients
+                .connections
                 .reply_with(slot, |protocol, out| write_command_info(&self.commands, args, protocol, out));
         }
         match command_reply(&self.commands, args, protocol) {
@@ -70,7 +71,7 @@ impl Server {
     }
 
     fn time(&mut self, slot: u32) {
-        let us = self.clock.now_us();
+        let us = self.reactor.clock().now_us();
         let parts = [us / 1_000_000, us % 1_000_000];
         self.reply(slot, parts.iter().map(|part| Value::bulk(part.to_string())).collect());
     }
@@ -78,18 +79,18 @@ impl Server {
     /// A second MONITOR on the same connection changes nothing, but it is answered.
     fn monitor(&mut self, slot: u32) {
         self.reply_ok(slot);
-        let client = self.clients.acting(slot);
+        let client = self.connections.acting(slot);
         if !client.is_monitor {
             client.is_monitor = true;
-            self.clients.monitors.push(slot);
+            self.connections.monitors.push(slot);
         }
     }
 
     /// The loop ends with this turn. Nothing that the client sent behind the command is run: it would be confirmed
     /// and lost.
     fn end(&mut self, slot: u32, ending: Ending) {
-        self.ending = Some(ending);
-        self.clients.close(slot, Closing::AfterReply);
+        self.reactor.end(ending);
+        self.connections.close(slot, Closing::AfterReply);
     }
 
     fn shutdown_command(&mut self, slot: u32, args: &Args<'_>) {

@@ -12,14 +12,14 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use super::Storage;
 use crate::bus::internal::{CHANGES_FOLLOW, change_lines};
 use crate::bus::{NodesConf, NodesConfError, cluster_name_file};
 use crate::config::{Configuration, Setting};
 use crate::engine::RowWalk;
 use crate::engine::internal::Engine;
-use crate::net::connections::Closing;
 use crate::net::durable;
-use crate::net::server::Server;
+use crate::net::process::os_text;
 use crate::types::{Millis, PolicyRow, UnixMillis, text};
 
 /// How long after a failure the file is written again.
@@ -175,7 +175,7 @@ impl NodesFile {
         Ok(())
     }
 
-    /// Stores changed policies, and the nodes if there are any. [`Server::sync_nodes_file`] must follow.
+    /// Stores changed policies, and the nodes if there are any. [`Storage::sync_nodes_file`] must follow.
     pub(in crate::net) fn store(
         &mut self,
         changes: &NodesConf,
@@ -257,11 +257,6 @@ impl NodesFile {
         }
     }
 
-    /// The client in this slot is told of a change, and must not hear that unless the change is synced.
-    pub(in crate::net) fn await_sync(&mut self, slot: u32) {
-        self.unsynced.iter_mut().for_each(|slots| slots.push(slot));
-    }
-
     /// Makes the appended changes durable, by replacing the file if nothing else helps.
     pub(in crate::net) fn sync(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
         // After a failed sync, another one may succeed without having written anything.
@@ -271,24 +266,58 @@ impl NodesFile {
         }
         self.save(engine, now)
     }
-
-    /// Whether the file lacks something, because writing it has failed.
-    pub(in crate::net) fn is_behind(&self) -> bool {
-        self.retry_at.is_some()
-    }
 }
 
-impl Server {
-    /// Syncs the changes that were appended. If they cannot be stored, their clients are closed without a reply.
-    #[inline]
-    pub(in crate::net) fn sync_nodes_file(&mut self) {
-        if self.nodes_file.unsynced.is_some()
-            && let Err(error) = self.nodes_file.sync(&self.engine, self.now)
-        {
+impl Storage {
+    /// Stores changes to the node table. An error is the reply for those who would be told OK.
+    pub(in crate::net) fn store_nodes(
+        &mut self,
+        changes: &NodesConf,
+        engine: &Engine,
+        now: UnixMillis,
+    ) -> Result<(), String> {
+        self.nodes_file.store(changes, engine, now).map_err(|error| {
             tracing::error!(%error, "cannot save the node table");
-            let slots = self.nodes_file.unsynced.take().unwrap_or_default();
-            slots.into_iter().for_each(|slot| self.clients.close(slot, Closing::Now));
+            format!("ERR error saving the cluster node config: {}", os_text(&error))
+        })
+    }
+
+    /// The client in this slot is told of a change, and must not hear that unless the change is synced.
+    pub(in crate::net) fn await_nodes_sync(&mut self, slot: u32) {
+        self.nodes_file.unsynced.iter_mut().for_each(|slots| slots.push(slot));
+    }
+
+    /// Syncs the appended changes at once. False if they cannot be stored.
+    pub(in crate::net) fn try_sync_nodes_file(&mut self, engine: &Engine, now: UnixMillis) -> bool {
+        self.nodes_file.sync(engine, now).is_ok()
+    }
+
+    /// Syncs the appended changes. If they cannot be stored, returns the clients that must be closed without a reply.
+    #[inline]
+    pub(in crate::net) fn sync_nodes_file(
+        &mut self,
+        engine: &Engine,
+        now: UnixMillis,
+    ) -> Result<(), Vec<u32>> {
+        if self.nodes_file.unsynced.is_none() {
+            return Ok(());
         }
+        self.nodes_file.sync(engine, now).map_err(|error| {
+            tracing::error!(%error, "cannot save the node table");
+            self.nodes_file.unsynced.take().unwrap_or_default()
+        })
+    }
+
+    /// Repeats a failed write of the node table, or continues its compaction, if that is due.
+    pub(in crate::net) fn maintain_nodes_file(&mut self, engine: &Engine, now: UnixMillis) {
+        if self.nodes_file.next_work().is_some_and(|at| at <= now) {
+            self.nodes_file.go_on(engine, now);
+        }
+    }
+
+    /// Whether the node table on disk lacks something, because writing it has failed.
+    pub(in crate::net) fn is_nodes_file_behind(&self) -> bool {
+        self.nodes_file.retry_at.is_some()
     }
 }
 

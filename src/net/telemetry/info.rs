@@ -16,12 +16,12 @@ const ALLOCATOR: &str = "libc";
 
 impl Server {
     pub(in crate::net) fn info(&mut self, slot: u32, args: &Args<'_>) {
-        self.operator.traffic.turn(self.now);
+        self.telemetry.traffic.turn(self.reactor.now());
         let used = self.engine.memory_use().total();
-        self.operator.used_memory_peak = self.operator.used_memory_peak.max(used);
+        self.telemetry.used_memory_peak = self.telemetry.used_memory_peak.max(used);
         let os = process::os_name();
         let executable = std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default();
-        let config_file = self.operator.config_path.as_ref().map(|path| path.display().to_string());
+        let config_file = self.telemetry.config_path.as_ref().map(|path| path.display().to_string());
         let source = InfoSource {
             server: self.server_facts(&os, &executable, config_file.as_deref().unwrap_or_default()),
             memory: self.memory_facts(used),
@@ -36,9 +36,9 @@ impl Server {
             os,
             multiplexing_api: "epoll",
             process_id: std::process::id(),
-            run_id: &self.operator.run_id,
+            run_id: &self.telemetry.run_id,
             tcp_port: self.config.client_port(),
-            started: self.operator.started,
+            started: self.telemetry.started,
             hz: u32::from(self.config.hz.0),
             executable,
             config_file,
@@ -50,9 +50,9 @@ impl Server {
         MemoryFacts {
             used,
             rss: process::resident_bytes(),
-            peak: self.operator.used_memory_peak,
+            peak: self.telemetry.used_memory_peak,
             allocator: ALLOCATOR,
-            clients: self.clients.held(),
+            clients: self.connections.held(),
             maxmemory: self.config.maxmemory.0,
             maxmemory_policy: match self.config.maxmemory_policy {
                 EvictionPolicy::Acks => "acks",
@@ -67,7 +67,7 @@ impl Server {
         let names: Vec<&str> = COMMANDS.iter().map(|spec| spec.name).collect();
         let counts = self.engine.job_counts();
         InfoSource {
-            now: self.now,
+            now: self.reactor.now(),
             server: ServerFacts::default(),
             clients: self.client_facts(),
             memory: MemoryFacts::default(),
@@ -81,16 +81,16 @@ impl Server {
             }),
             registered_queues: self.engine.queue_count() as u64,
             names: self.name_facts(),
-            loading: self.aof.load.as_ref().map(|load| load.facts()),
-            aof: self.aof.facts(self.now),
-            traffic: &self.operator.traffic,
-            loop_turns: &self.operator.turns,
+            loading: self.storage.loading(),
+            aof: self.storage.aof_facts(self.reactor.now()),
+            traffic: &self.telemetry.traffic,
+            loop_turns: &self.telemetry.turns,
             cpu: CpuFacts { sys_micros, user_micros },
             cluster: self.cluster_facts(),
-            bus: self.bus.facts(),
-            commands: self.operator.stats.used(&names),
+            bus: self.peers.facts(),
+            commands: self.telemetry.stats.used(&names),
             memory_parts: Some(self.engine.memory_parts()),
-            spill: Some(self.spill_facts()),
+            spill: Some(self.storage.spill_facts(&self.engine, &self.config)),
             unmet_seeds: Some(self.engine.unmet_seeds()),
         }
     }
@@ -121,14 +121,14 @@ impl Server {
     }
 
     fn client_facts(&self) -> ClientFacts {
-        let clients = || self.clients.iter().map(|(_, client)| client);
+        let clients = || self.connections.iter().map(|(_, client)| client);
         ClientFacts {
-            connected: self.clients.len() as u64,
+            connected: self.connections.len() as u64,
             longest_output_list: clients().map(|client| client.output.blocks() as u64).max().unwrap_or(0),
             biggest_input_buf: clients().map(|client| client.input.capacity() as u64).max().unwrap_or(0),
             blocked: self.engine.blocked_count() as u64,
             maxclients: u64::from(self.config.maxclients),
-            paused_ms: self.paused_until.map_or(0, |until| until.since(self.now).0),
+            paused_ms: self.paused_until.map_or(0, |until| until.since(self.reactor.now()).0),
         }
     }
 }

@@ -16,7 +16,7 @@ pub(in crate::net) use logging::LogFile;
 use loop_cpu::LoopCpu;
 
 /// The books of one server.
-pub(crate) struct Operator {
+pub(crate) struct Telemetry {
     pub(crate) stats: CommandStats,
     pub(crate) traffic: Traffic,
     pub(crate) slowlog: Slowlog,
@@ -60,9 +60,9 @@ const SHORT_COMMAND_US: u64 = 1000;
 /// A short command with more arguments than this is not short.
 const SHORT_COMMAND_ARGS: usize = 16;
 
-impl Operator {
-    pub(crate) fn new(config: &Configuration, now: UnixMillis, log: LogFile, run_id: String) -> Operator {
-        let mut operator = Operator {
+impl Telemetry {
+    pub(crate) fn new(config: &Configuration, now: UnixMillis, log: LogFile, run_id: String) -> Telemetry {
+        let mut operator = Telemetry {
             stats: CommandStats::new(COMMANDS.len()),
             traffic: Traffic::new(now),
             slowlog: Slowlog::new(slowlog_threshold(config), config.slowlog_max_len as usize),

@@ -87,7 +87,7 @@ impl Server {
         if let Some(mailbox) = &self.http {
             mailbox.encrypt_with(http);
         }
-        self.bus.encrypt_with(links, self.poll.registry());
+        self.peers.encrypt_with(links, self.reactor.registry());
         (self.certificates.loaded, self.certificates.has_started) = (loaded, true);
         Ok(())
     }

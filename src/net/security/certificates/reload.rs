@@ -41,10 +41,10 @@ impl Server {
 
     /// Reloads the TLS files if a check is due and they have changed.
     pub(in crate::net) fn watch_certificates(&mut self) {
-        if self.next_certificate_check().is_none_or(|due| due > self.now) {
+        if self.next_certificate_check().is_none_or(|due| due > self.reactor.now()) {
             return;
         }
-        self.certificates.watch.checked_at = self.now;
+        self.certificates.watch.checked_at = self.reactor.now();
         if self.certificates.loaded.as_ref().is_some_and(|loaded| loaded.files != fingerprint(&self.config)) {
             let failure = self.load_certificates(&self.config.clone()).err();
             match &failure {
@@ -57,8 +57,8 @@ impl Server {
             self.certificates.watch.failure = failure;
         }
         let has_expired = self.certificates.expiry().is_some_and(|expiry| expiry < super::wall_clock());
-        if has_expired && self.now.since(self.certificates.watch.reminded_at) >= REMINDER {
-            self.certificates.watch.reminded_at = self.now;
+        if has_expired && self.reactor.now().since(self.certificates.watch.reminded_at) >= REMINDER {
+            self.certificates.watch.reminded_at = self.reactor.now();
             tracing::error!("the certificate in use has expired; renew tls-cert-file");
         }
     }

@@ -1,11 +1,16 @@
 //! Turning the file on and off, writing it anew at once, and the end of the server.
 
+use std::collections::VecDeque;
+
 use super::{AofError, Load, OpenFile, lock, origin, place, policy};
 use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Names, Origin, Rewriter};
+use crate::config::Configuration;
 use crate::disk::OsFiles;
-use crate::engine::internal::{Control, Input, Request};
+use crate::engine::internal::Engine;
 use crate::engine::{Persistence, Walk};
-use crate::net::server::Server;
+use crate::net::reactor::Reactor;
+use crate::net::storage::Storage;
+use crate::types::UnixMillis;
 
 /// How many slots are visited between two pieces that are written.
 const SLOTS: usize = 4096;
@@ -24,150 +29,107 @@ pub(in crate::net) enum Purpose {
     Once,
 }
 
-impl Server {
+impl Storage {
     /// Where the files are written.
-    pub(super) fn aof_place(&self) -> Result<(OsFiles, Names), AofError> {
-        self.spill.fixed_place(&self.engine).map_or_else(|| place(&self.config), Ok)
+    pub(super) fn aof_place(
+        &self,
+        engine: &Engine,
+        config: &Configuration,
+    ) -> Result<(OsFiles, Names), AofError> {
+        self.spill.fixed_place(engine).map_or_else(|| place(config), Ok)
     }
 
     /// CONFIG SET appendonly yes, and BGREWRITEAOF while it is off: makes a file, and writes all that is known to it in
-    /// the background.
-    pub(in crate::net) fn turn_on_file(&mut self, purpose: Purpose) -> Result<(), AofError> {
+    /// the background. Returns what the engine must be told.
+    pub(in crate::net) fn turn_on(
+        &mut self,
+        purpose: Purpose,
+        engine: &mut Engine,
+        config: &Configuration,
+        reactor: &Reactor,
+    ) -> Result<Option<Persistence>, AofError> {
         if let Some(file) = &mut self.aof.file {
             // It was to be written once only.
-            if file.once && purpose == Purpose::ToStay {
-                file.once = false;
-                self.step(Input::Control(Control::Persist(Persistence::On)), u32::MAX);
-            }
-            return Ok(());
+            let stays = purpose == Purpose::ToStay && std::mem::take(&mut file.once);
+            return Ok(stays.then_some(Persistence::On));
         }
+        let (now, waker) = (reactor.now(), reactor.waker());
         {
-            let (files, names) = self.aof_place()?;
+            let (files, names) = self.aof_place(engine, config)?;
             let _lock = lock(&files, &names)?;
-            self.set_unknown_files_aside()?;
+            self.set_unknown_files_aside(engine, config, now)?;
         }
-        self.spill.open(self.aof_place()?, &mut self.engine, &self.waker)?;
-        let mut file =
-            OpenFile::turn_on(&self.config, self.aof_place()?, &self.engine, self.now, &self.waker)?;
+        self.spill.open(self.aof_place(engine, config)?, engine, waker)?;
+        let mut file = OpenFile::turn_on(config, self.aof_place(engine, config)?, engine, now, waker)?;
         file.once = purpose == Purpose::Once;
         self.aof.file = Some(Box::new(file));
-        let persistence = if purpose == Purpose::Once { Persistence::Once } else { Persistence::On };
-        self.step(Input::Control(Control::Persist(persistence)), u32::MAX);
-        self.consider_rewrite();
-        Ok(())
+        Ok(Some(if purpose == Purpose::Once { Persistence::Once } else { Persistence::On }))
     }
 
-    /// Writes and syncs what there is, and writes no more. Waits for the disk. Whoever waited for it is answered if it
-    /// has come so far.
-    pub(in crate::net) fn turn_off_file(&mut self) {
+    /// Writes and syncs what there is, and writes no more. Waits for the disk. Returns whether all records have reached it, or
+    /// `None` if the file was off.
+    pub(in crate::net) fn turn_off(&mut self, engine: &Engine, config: &Configuration) -> Option<bool> {
         self.submit_records();
-        let Some(file) = self.aof.file.take() else { return };
-        self.step(Input::Control(Control::Persist(Persistence::Off)), u32::MAX);
-        self.step(Input::Control(Control::DiskFailing(false)), u32::MAX);
-        let all = file.stop();
-        self.note_known_files();
-        self.end_of_holding(all);
+        let all_written = self.aof.file.take()?.stop();
+        self.note_known_files(engine, config);
+        if !all_written {
+            self.aof.held_messages.iter_mut().for_each(VecDeque::clear);
+        }
+        Some(all_written)
     }
 
-    /// Writes a fresh file with all that is known, here and now, in the place of whatever there is. The file is off
-    /// afterwards.
-    pub(in crate::net) fn rewrite_now(&mut self) -> Result<(), AofError> {
-        self.turn_off_file();
-        let (mut files, names) = self.aof_place()?;
+    /// Writes a fresh file with all that is known, here and now, in the place of whatever there is. The file must be
+    /// off.
+    pub(in crate::net) fn rewrite_now(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Result<(), AofError> {
+        let (mut files, names) = self.aof_place(engine, config)?;
         let _lock = lock(&files, &names)?;
-        self.set_unknown_files_aside()?;
+        self.set_unknown_files_aside(engine, config, now)?;
         let listed = files.list().map_err(AofError::Io)?;
         let chain = names.chain(&listed).map_err(|missing| AofError::Load(LoadError::Missing(missing)))?;
         let number = chain.logs.last().map_or(1, |last| last + 1);
         let mut rewriter = Rewriter::new(files, names.clone(), &chain);
-        rewriter.allow_references(self.engine.segments().exist());
-        let (log, base) = (origin(self.engine.me(), self.now)?, origin(self.engine.me(), self.now)?);
-        if let Err(failure) = self.write_all_files(&mut rewriter, number, log, base) {
+        rewriter.allow_references(engine.segments().exist());
+        let (log, base) = (origin(engine.me(), now)?, origin(engine.me(), now)?);
+        if let Err(failure) = write_all_files(engine, &mut rewriter, number, log, base) {
             // The disk may be full, and the file that is turned on again needs room.
             rewriter.give_up();
             return Err(AofError::Load(LoadError::Io { file: names.base(number), failure }));
         }
-        self.note_known_files();
+        self.note_known_files(engine, config);
         tracing::info!("append-only file written anew, with all that this node holds");
         Ok(())
     }
 
-    fn write_all_files(
-        &self,
-        rewriter: &mut Rewriter<OsFiles>,
-        number: u64,
-        log: Origin,
-        base: Origin,
-    ) -> Result<(), Failure> {
-        rewriter.make_log(number, log)?;
-        rewriter.begin(number, base)?;
-        let (mut walk, mut frames, mut bytes) = (Walk::Start, BaseFrames::new(base.salt), Vec::new());
-        while walk != Walk::Done {
-            walk = self.engine.walk(walk, SLOTS, |record| frames.add(record, &mut bytes));
-            rewriter.write(&bytes)?;
-            bytes.clear();
-        }
-        frames.end(&mut bytes);
-        rewriter.write(&bytes)?;
-        rewriter.finish().map(drop)
-    }
-
-    /// SHUTDOWN REWRITE-AOF. If it fails the server goes on, and so does its file.
-    pub(in crate::net) fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
-        if self.aof.load.is_some() {
-            return Ok(());
-        }
-        let result = self.rewrite_now();
-        if result.is_err()
-            && self.config.appendonly
-            && let Err(error) = self.turn_on_file(Purpose::ToStay)
-        {
-            tracing::error!(%error, "the append-only file cannot be written any more");
-        }
-        result
-    }
-
-    /// The end of the server in good order: everything is written and synced.
-    pub(in crate::net) fn close_file(&mut self) {
-        self.clock.tick();
-        let was_set = self.follow_wall_clock();
-        let incomplete = self.aof.file.as_ref().is_some_and(|file| file.awaits_base);
-        if !incomplete && !was_set {
-            return self.turn_off_file();
-        }
-        // Without a base, a file that was just turned on lacks the jobs of that moment. One whose clock was set tells wrong
-        // times.
-        if let Err(error) = self.rewrite_now() {
-            tracing::error!(%error, "the append-only file could not be finished");
-        }
-    }
-
-    /// DEBUG LOADAOF: forgets everything and loads it again, here and now.
-    pub(in crate::net) fn load_again(&mut self) -> Result<(), AofError> {
-        self.turn_off_file();
-        self.step(
-            Input::Request { client: crate::engine::ClientId(u64::MAX), request: Request::FlushAll },
-            u32::MAX,
-        );
-        self.aof.load =
-            Load::open(&self.config, self.spill.fixed_place(&self.engine), self.now)?.map(Box::new);
-        while self.aof.load.is_some() {
-            self.load_on()?;
-        }
+    /// DEBUG LOADAOF: begins to load the file again. It must be off.
+    pub(in crate::net) fn begin_loading(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Result<(), AofError> {
+        self.aof.load = Load::open(config, self.spill.fixed_place(engine), now)?.map(Box::new);
         Ok(())
     }
 
+    /// Whether the file was just turned on, and still lacks the jobs of that moment.
+    pub(in crate::net) fn awaits_base(&self) -> bool {
+        self.aof.file.as_ref().is_some_and(|file| file.awaits_base)
+    }
+
     /// Somebody may have set the wall clock, from which the next process starts. The file tells times by it: otherwise that
-    /// process would take jobs for expired, or keep them too long. True if the file must be written anew for this.
-    pub(in crate::net) fn follow_wall_clock(&mut self) -> bool {
-        let ahead = self.clock.wall_ahead();
+    /// process would take jobs for expired, or keep them too long. True if the clock was set; the file is then rewritten.
+    pub(in crate::net) fn follow_wall_clock(&mut self, ahead: i64) -> bool {
         let moved = ahead.abs_diff(self.aof.wall_ahead);
         if moved < WALL_CLOCK_SLACK || self.aof.load.is_some() {
             return false;
         }
         self.aof.wall_ahead = ahead;
-        self.step(Input::Control(Control::WallClock { ahead }), u32::MAX);
-        let Some(file) = &mut self.aof.file else { return false };
+        let Some(file) = &mut self.aof.file else { return true };
         tracing::info!(
             seconds = moved / 1000,
             "the clock was set; the append-only file is written anew with its times"
@@ -177,10 +139,30 @@ impl Server {
     }
 
     /// CONFIG SET appendfsync.
-    pub(in crate::net) fn change_sync_policy(&mut self) {
-        let policy = policy(self.config.appendfsync);
+    pub(in crate::net) fn change_sync_policy(&mut self, config: &Configuration) {
+        let policy = policy(config.appendfsync);
         if let Some(file) = &mut self.aof.file {
             file.set_policy(policy);
         }
     }
+}
+
+fn write_all_files(
+    engine: &Engine,
+    rewriter: &mut Rewriter<OsFiles>,
+    number: u64,
+    log: Origin,
+    base: Origin,
+) -> Result<(), Failure> {
+    rewriter.make_log(number, log)?;
+    rewriter.begin(number, base)?;
+    let (mut walk, mut frames, mut bytes) = (Walk::Start, BaseFrames::new(base.salt), Vec::new());
+    while walk != Walk::Done {
+        walk = engine.walk(walk, SLOTS, |record| frames.add(record, &mut bytes));
+        rewriter.write(&bytes)?;
+        bytes.clear();
+    }
+    frames.end(&mut bytes);
+    rewriter.write(&bytes)?;
+    rewriter.finish().map(drop)
 }

@@ -1,16 +1,19 @@
 //! Loading the file at the start, in slices between which clients are told that they must wait.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use mio::Waker;
 
 use super::{AofError, OpenFile, lock, origin, place, policy, segments, unloaded};
 use crate::admin::Loading;
 use crate::aof::{LoadError, Loader, MissingFile, Names, Record, Step};
-use crate::config::{Configuration, Setting};
+use crate::config::Configuration;
 use crate::disk::{Lock, OsFiles};
-use crate::engine::internal::{Control, Engine, Input};
-use crate::engine::{Persistence, Requeueing};
-use crate::net::server::Server;
-use crate::net::{peers, tokens};
+use crate::engine::Requeueing;
+use crate::engine::internal::Engine;
+use crate::net::reactor::Reactor;
+use crate::net::storage::Storage;
 use crate::types::{UnixMillis, counted, size_text};
 
 /// How long one slice may take. Clients that ask meanwhile wait so long for an answer that says no.
@@ -143,85 +146,75 @@ impl Load {
     }
 }
 
-impl Server {
-    /// Loads for a while; when all is loaded, the server begins its work.
-    pub(in crate::net) fn load_on(&mut self) -> Result<(), AofError> {
-        let Some(load) = &mut self.aof.load else { return Ok(()) };
-        let engine = &mut self.engine;
+impl Storage {
+    /// Loads for a while. True when all records are read; [`Storage::finish_loading`] must follow.
+    pub(in crate::net) fn load_slice(
+        &mut self,
+        engine: &mut Engine,
+        waker: &Arc<Waker>,
+    ) -> Result<bool, AofError> {
+        let Some(load) = &mut self.aof.load else { return Ok(false) };
         if !std::mem::replace(&mut load.has_begun, true) {
-            self.spill.open((load.files.clone(), load.names.clone()), engine, &self.waker)?;
+            self.spill.open((load.files.clone(), load.names.clone()), engine, waker)?;
             load.has_lost_bodies =
                 segments::note_emptied(&mut load.files, &load.names, engine).map_err(AofError::Io)?;
         }
         let step = load.slice(&mut |record| engine.restore(record)).map_err(AofError::Load)?;
-        if step == Step::More {
-            return Ok(());
-        }
-        let load = self.aof.load.take().expect("it was just there");
+        Ok(step == Step::Done)
+    }
+
+    /// Queues the loaded jobs, and goes on writing the file if it is on. True if records were lost.
+    pub(in crate::net) fn finish_loading(
+        &mut self,
+        engine: &mut Engine,
+        config: &Configuration,
+        reactor: &mut Reactor,
+    ) -> Result<bool, AofError> {
+        let load = self.aof.load.take().expect("the last slice was just loaded");
         load.complain();
-        load.check_segments(&self.engine)?;
-        let requeueing = if self.config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
-        self.now = self.clock.tick();
-        let queued = self.engine.finish_restore(self.now, requeueing);
+        load.check_segments(engine)?;
+        let requeueing = if config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
+        reactor.tick();
+        let queued = engine.finish_restore(reactor.now(), requeueing);
         tracing::info!(
             "append-only file loaded: {} with {}, {queued} of them queued, in {:.1} s",
             size_text(load.loader.summary().bytes_read),
-            counted(self.engine.job_count(), "job", "jobs"),
+            counted(engine.job_count(), "job", "jobs"),
             load.begin.elapsed().as_secs_f64()
         );
-        // The bus opens after the file is loaded. When the file is loaded again, the bus is open already.
-        if !std::mem::replace(&mut self.hears_peers, true) {
-            let registry = self.poll.registry();
-            peers::register(&mut self.bus_listeners, registry, tokens::bus_listener).map_err(AofError::Io)?;
-        }
         let incomplete = load.is_incomplete();
-        if self.config.appendonly {
-            self.go_on_writing(*load)?;
+        if config.appendonly {
+            self.go_on_writing(*load, engine, config, reactor)?;
         } else {
-            self.note_known_files();
+            self.note_known_files(engine, config);
         }
-        // If the file cannot be written on, the next start is to queue everything again.
-        self.end_of_enqueue_once();
-        if incomplete {
-            self.step(Input::Control(Control::RecordsLost), u32::MAX);
-        }
-        self.follow_barrier();
-        crate::net::announce(self);
-        Ok(())
+        Ok(incomplete)
     }
 
-    fn go_on_writing(&mut self, load: Load) -> Result<(), AofError> {
+    fn go_on_writing(
+        &mut self,
+        load: Load,
+        engine: &mut Engine,
+        config: &Configuration,
+        reactor: &Reactor,
+    ) -> Result<(), AofError> {
         let truncated = load.loader.summary().tails.first().map(|tail| tail.at);
         let is_damaged = load.loader.summary().damage_count > 0;
-        let origin = origin(self.engine.me(), self.now)?;
-        let ready = load.loader.finish(self.config.aof_load_truncated, origin).map_err(AofError::Load)?;
+        let origin = origin(engine.me(), reactor.now())?;
+        let ready = load.loader.finish(config.aof_load_truncated, origin).map_err(AofError::Load)?;
         if let Some(at) = truncated {
             tracing::warn!("!!! Truncating the AOF at offset {at} !!!");
             tracing::warn!("AOF loaded anyway because aof-load-truncated is enabled");
         }
-        let policy = policy(self.config.appendfsync);
-        let mut file = OpenFile::start(ready, load.files, policy, load.lock, &self.waker)?;
-        let has_skipped = self.engine.segments_mut().take_skipped_references();
-        if (has_skipped || is_damaged) && self.engine.segments().exist() {
+        let policy = policy(config.appendfsync);
+        let mut file = OpenFile::start(ready, load.files, policy, load.lock, reactor.waker())?;
+        let has_skipped = engine.segments_mut().take_skipped_references();
+        if (has_skipped || is_damaged) && engine.segments().exist() {
             file.keeps_segments = true;
             file.rewrites.ask();
         }
         self.aof.file = Some(Box::new(file));
-        self.step(Input::Control(Control::Persist(Persistence::On)), u32::MAX);
-        Ok(())
-    }
 
-    /// `aof-enqueue-jobs-once` turns itself off, in the file too.
-    fn end_of_enqueue_once(&mut self) {
-        if !self.config.aof_enqueue_jobs_once {
-            return;
-        }
-        self.config.aof_enqueue_jobs_once = false;
-        self.operator.changed.insert(Setting::AofEnqueueJobsOnce);
-        if self.operator.config_path.is_some()
-            && let Err(error) = self.config_rewrite()
-        {
-            tracing::error!(error, "aof-enqueue-jobs-once could not be turned off in the configuration file");
-        }
+        Ok(())
     }
 }

@@ -12,17 +12,17 @@ mod segments;
 mod unloaded;
 
 use std::collections::VecDeque;
-use std::fmt;
-use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use mio::Waker;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
-use crate::admin::{AofDetails, AofFacts, AofState};
+use super::Storage;
+use crate::admin::{AofDetails, AofFacts, AofState, Loading};
 use crate::aof::{
     Chain, Failure, FileHeader, FileLayer as _, HEADER_LEN, Journal, LoadError, Names, Origin, Ready,
     Rewriter, Seq, SyncPolicy,
@@ -45,8 +45,7 @@ pub(crate) struct Aof {
     pub(in crate::net) file: Option<Box<OpenFile>>,
     /// What is being loaded.
     pub(in crate::net) load: Option<Box<Load>>,
-    /// Slots of clients whose output waits for the disk.
-    held: Vec<u32>,
+
     /// Messages to other nodes that wait for it: as safe as `appendfsync` says, and on the disk.
     held_messages: [VecDeque<HeldMessage>; 2],
     /// How many milliseconds the wall clock was ahead of the engine's time when the engine was told.
@@ -279,19 +278,43 @@ impl Aof {
     pub(in crate::net) fn loading(load: Option<Load>) -> Aof {
         Aof { load: load.map(Box::new), ..Aof::default() }
     }
+}
+
+impl Storage {
+    #[inline]
+    pub(in crate::net) fn is_loading(&self) -> bool {
+        self.aof.load.is_some()
+    }
+
+    /// How far loading has got.
+    pub(in crate::net) fn loading(&self) -> Option<Loading> {
+        self.aof.load.as_ref().map(|load| load.facts())
+    }
+
+    /// Whether the AOF is being written.
+    pub(in crate::net) fn has_aof(&self) -> bool {
+        self.aof.file.is_some()
+    }
 
     /// What INFO tells.
-    pub(in crate::net) fn facts(&self, now: UnixMillis) -> AofFacts {
-        self.file.as_ref().map_or_else(AofFacts::default, |file| file.facts(now))
+    pub(in crate::net) fn aof_facts(&self, now: UnixMillis) -> AofFacts {
+        self.aof.file.as_ref().map_or_else(AofFacts::default, |file| file.facts(now))
     }
 
     /// Why new jobs are refused, if they are.
-    pub(in crate::net) fn failure(&self) -> Option<&str> {
-        Some(&self.file.as_ref()?.failure.as_ref()?.reason)
+    #[inline]
+    pub(in crate::net) fn aof_failure(&self) -> Option<&str> {
+        Some(&self.aof.file.as_ref()?.failure.as_ref()?.reason)
     }
 
     /// When a rewrite is to be considered again.
     pub(in crate::net) fn next_rewrite(&self) -> Option<UnixMillis> {
-        self.file.as_ref().and_then(|file| file.rewrites.next_try(file.size()))
+        self.aof.file.as_ref().and_then(|file| file.rewrites.next_try(file.size()))
+    }
+
+    /// Takes over the state of the writer. Returns whether it fails, if that has changed.
+    pub(in crate::net) fn update_health(&mut self) -> Option<bool> {
+        let file = self.aof.file.as_mut()?;
+        file.update().then_some(file.failure.is_some())
     }
 }

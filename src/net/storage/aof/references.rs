@@ -2,7 +2,8 @@
 
 use super::{Aof, OpenFile};
 use crate::aof::{Seq, SyncPolicy};
-use crate::net::server::Server;
+use crate::net::storage::Storage;
+use crate::types::UnixMillis;
 
 /// Whether records may refer to segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,16 +53,16 @@ impl OpenFile {
     }
 }
 
-impl Server {
+impl Storage {
     /// A segment is ready. Starts a rewrite if the log has the format of earlier releases.
-    pub(in crate::net) fn ask_for_references(&mut self) -> References {
+    pub(in crate::net) fn ask_for_references(&mut self, now: UnixMillis) -> References {
         match &mut self.aof.file {
             Some(file) if file.allows_references => References::Allowed,
             Some(file) if file.rewrites.running().is_some_and(|running| running.allows_references) => {
                 References::Soon
             }
             Some(file) if !file.once => {
-                let has_failed = file.rewrites.is_pausing_after_failure(self.now);
+                let has_failed = file.rewrites.is_pausing_after_failure(now);
                 file.rewrites.ask();
                 if has_failed { References::Impossible } else { References::Soon }
             }

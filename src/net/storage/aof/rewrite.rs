@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use super::control::Purpose;
 use super::{OpenFile, origin};
 use crate::admin::AofFacts;
 use crate::aof::{BaseFrames, Failure, HEADER_LEN};
@@ -10,7 +9,7 @@ use crate::config::Configuration;
 use crate::disk::Event;
 use crate::engine::Walk;
 use crate::engine::internal::Engine;
-use crate::net::server::Server;
+use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis, size_text};
 
 /// How long one slice may take.
@@ -256,52 +255,56 @@ impl OpenFile {
     }
 }
 
-impl Server {
-    /// What the helper has to say of the rewrite.
-    pub(super) fn rewrite_events(&mut self) {
-        let now = self.now;
-        let Some(file) = &mut self.aof.file else { return };
+impl Storage {
+    /// Takes what the helper thread reports. True if a file that was to be written once is finished, and must be turned off.
+    pub(in crate::net) fn take_rewrite_events(&mut self, engine: &Engine, now: UnixMillis) -> bool {
+        let Some(file) = &mut self.aof.file else { return false };
         for event in file.disk.events() {
             match event {
                 Event::Begun(log) => file.switch(log),
                 Event::Finished(finished) => {
-                    file.finished(finished.size, live_bytes(&self.engine), now);
+                    file.finished(finished.size, live_bytes(engine), now);
                     if file.once {
-                        return self.turn_off_file();
+                        return true;
                     }
                 }
                 Event::Failed(failure) => file.rewrite_failed(&failure, now),
             }
         }
+        false
     }
 
     /// Begins a rewrite if one is due; asked from time to time, and when one is wanted.
-    pub(in crate::net) fn consider_rewrite(&mut self) {
+    pub(in crate::net) fn consider_rewrite(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) {
         if let Some(file) = &mut self.aof.file {
-            file.consider_rewrite(&self.config, &self.engine, self.now);
+            file.consider_rewrite(config, engine, now);
         }
     }
 
     /// BGREWRITEAOF: whether one could be asked for.
-    pub(in crate::net) fn ask_for_rewrite(&mut self) -> Result<(), &'static [u8]> {
-        if self.aof.file.is_none() {
-            return self.turn_on_file(Purpose::Once).map_err(|error| {
-                tracing::error!(%error, "the append-only file cannot be written");
-                b"ERR Can't write the append-only file. Check server logs.".as_slice()
-            });
-        }
+    pub(in crate::net) fn ask_for_rewrite(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Result<(), &'static [u8]> {
         let Some(file) = &mut self.aof.file else { return Ok(()) };
         if file.rewrites.running.is_some() {
             return Err(b"ERR Background append only file rewriting already in progress");
         }
         file.rewrites.ask();
         file.rewrites.not_before = UnixMillis(0);
-        self.consider_rewrite();
+        self.consider_rewrite(engine, config, now);
         Ok(())
     }
 
     /// Goes on with the walk for a while, if it is its turn.
-    pub(in crate::net) fn walk_on(&mut self) {
+    pub(in crate::net) fn continue_rewrite(&mut self, engine: &Engine) {
         let Some(file) = &mut self.aof.file else { return };
         let Some(running) = &mut file.rewrites.running else { return };
         let begin = Instant::now();
@@ -311,7 +314,7 @@ impl Server {
         let (mut walk, mut frames) = running.walk.take().expect("it was just there");
         while walk != Walk::Done && begin.elapsed() < SLICE {
             let bytes = &mut running.bytes;
-            walk = self.engine.walk(walk, SLOTS, |record| frames.add(record, bytes));
+            walk = engine.walk(walk, SLOTS, |record| frames.add(record, bytes));
             if bytes.len() >= PIECE {
                 file.disk.write_base(std::mem::take(bytes));
             }
@@ -327,7 +330,7 @@ impl Server {
     }
 
     /// How long the loop may sleep before the walk goes on.
-    pub(in crate::net) fn time_to_walk(&self) -> Option<Duration> {
+    pub(in crate::net) fn time_to_rewrite(&self) -> Option<Duration> {
         let file = self.aof.file.as_ref()?;
         let next = file.rewrites.running()?.next_slice()?;
         // The helper wakes the loop when it has written something.

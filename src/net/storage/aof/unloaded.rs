@@ -6,7 +6,8 @@ use super::{AofError, place};
 use crate::aof::{FileLayer as _, HEADER_LEN, Names};
 use crate::config::Configuration;
 use crate::disk::OsFiles;
-use crate::net::server::Server;
+use crate::engine::internal::Engine;
+use crate::net::storage::Storage;
 use crate::types::UnixMillis;
 
 /// The files of a log that hold records, and their sizes. Two lists are equal if nobody has touched the files.
@@ -49,23 +50,28 @@ pub(super) fn warn_of_unloaded(config: &Configuration) {
     }
 }
 
-impl Server {
+impl Storage {
     /// Notes the files as they are now: this process knows all that they say.
-    pub(super) fn note_known_files(&mut self) {
-        let found = self.aof_place().and_then(|(mut files, names)| records(&mut files, &names));
+    pub(super) fn note_known_files(&mut self, engine: &Engine, config: &Configuration) {
+        let found = self.aof_place(engine, config).and_then(|(mut files, names)| records(&mut files, &names));
         self.aof.known = found.unwrap_or_default();
     }
 
     /// Before files are written for all jobs of this process: gives those that it does not know another name.
-    pub(super) fn set_unknown_files_aside(&mut self) -> Result<(), AofError> {
-        let (mut files, names) = self.aof_place()?;
+    pub(super) fn set_unknown_files_aside(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Result<(), AofError> {
+        let (mut files, names) = self.aof_place(engine, config)?;
         let found = records(&mut files, &names)?;
         if found.is_empty() || found == self.aof.known {
             return Ok(());
         }
-        let kept = kept_name(&names, self.now);
+        let kept = kept_name(&names, now);
         let is_ours = |name: &String| {
-            names.segment_number(name).is_some_and(|number| self.engine.segments().contains(number))
+            names.segment_number(name).is_some_and(|number| engine.segments().contains(number))
         };
         for name in names.all(&files.list().map_err(AofError::Io)?).into_iter().filter(|name| !is_ours(name))
         {

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::bus::internal::Message;
-use crate::engine::internal::{Effects, Input, Outgoing};
+use crate::engine::internal::{Effects, Engine, Outgoing};
 use crate::engine::{LinkId, SendTo};
-use crate::net::connections::Hold;
-use crate::net::peers::Carrier;
-use crate::net::server::Server;
+use crate::net::peers::{Carrier, Peers};
+use crate::net::storage::Storage;
+use crate::net::storage::hold::Hold;
 use crate::types::{Millis, PendingBody, UnixMillis};
 
 /// How long a message may wait. Well below the time for which nodes remember that a job is over.
@@ -30,19 +30,6 @@ struct Waiting {
 pub(crate) struct WaitingMessages(BTreeMap<LinkId, VecDeque<Waiting>>);
 
 impl WaitingMessages {
-    /// Takes a message if it must wait.
-    #[inline]
-    pub(in crate::net) fn take(
-        &mut self,
-        to: SendTo,
-        message: &Outgoing,
-        effects: &Effects,
-        hold: Hold,
-        now: UnixMillis,
-    ) -> bool {
-        (effects.needs_reads() || !self.0.is_empty()) && self.take_if_behind(to, message, effects, hold, now)
-    }
-
     #[inline(never)]
     fn take_if_behind(
         &mut self,
@@ -77,14 +64,33 @@ fn is_gossip(outgoing: &Outgoing) -> bool {
     )
 }
 
-impl Server {
-    /// Sends the messages whose bodies have come.
-    pub(super) fn release_waiting_messages(&mut self) {
+impl Storage {
+    /// Takes a message if it must wait for a body, or behind one that does.
+    #[inline]
+    pub(in crate::net) fn defer_message(
+        &mut self,
+        to: SendTo,
+        message: &Outgoing,
+        effects: &Effects,
+        hold: Hold,
+        now: UnixMillis,
+    ) -> bool {
+        let messages = &mut self.spill.messages;
+        (effects.needs_reads() || !messages.0.is_empty())
+            && messages.take_if_behind(to, message, effects, hold, now)
+    }
+
+    /// Sends the messages whose bodies have come. Returns the links that it has closed instead.
+    pub(in crate::net) fn release_spilled_messages(
+        &mut self,
+        peers: &mut Peers,
+        engine: &Engine,
+        by: Carrier<'_>,
+    ) -> Vec<LinkId> {
         if self.spill.messages.0.is_empty() {
-            return;
+            return Vec::new();
         }
-        let header = self.engine.header();
-        let by = Carrier { registry: self.poll.registry(), config: &self.config, now: self.now };
+        let header = engine.header();
         let mut broken = Vec::new();
         self.spill.messages.0.retain(|link, queue| {
             let is_ready = |first: &mut Waiting| first.bodies.iter().all(|body| body.bytes().is_some());
@@ -92,22 +98,22 @@ impl Server {
                 message.fill_bodies(&bodies);
                 match hold {
                     Some(hold) => self.aof.hold_back(hold, SendTo::Own(*link), &message),
-                    None if self.engine.is_withdrawn(&message) => {}
-                    None => self.bus.send(SendTo::Own(*link), &header, &message, by),
+                    None if engine.is_withdrawn(&message) => {}
+                    None => peers.send(SendTo::Own(*link), &header, &message, by),
                 }
             }
             let Some(first) = queue.front() else { return false };
             let is_broken =
                 first.since + PATIENCE <= by.now || first.bodies.iter().any(|body| body.failure().is_some());
             if is_broken {
-                self.bus.close_link(*link, by);
+                peers.close_link(*link, by);
                 broken.push(*link);
             }
             !is_broken
         });
-        for link in broken {
+        for _ in &broken {
             tracing::warn!("closing a link between nodes: a spilled body for it could not be read in time");
-            self.step(Input::LinkDown { link }, u32::MAX);
         }
+        broken
     }
 }

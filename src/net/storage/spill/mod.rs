@@ -15,13 +15,16 @@ use std::sync::Arc;
 
 use mio::Waker;
 
+use super::Storage;
 use super::aof::AofError;
 use crate::aof::{Names, list_segments};
 use crate::command::internal::refusal_text;
+use crate::config::Configuration;
 use crate::disk::{OsFiles, Report, SegmentDisk};
 use crate::engine::internal::{Engine, Refusal};
+use crate::net::allocator::Slack;
 use crate::net::log_limit::LogLimit;
-use crate::net::server::Server;
+use crate::net::process::resident_bytes;
 use crate::types::{SpillFacts, SpillState, UnixMillis};
 use links::WaitingMessages;
 use reads::Reads;
@@ -34,9 +37,9 @@ pub(crate) struct Spill {
     place: Option<(OsFiles, Names)>,
     /// `None` until there is a segment.
     disk: Option<SegmentDisk>,
-    pub(in crate::net) writes: Writes,
-    pub(in crate::net) reads: Reads,
-    pub(in crate::net) messages: WaitingMessages,
+    writes: Writes,
+    reads: Reads,
+    messages: WaitingMessages,
     reclaim: Reclaim,
     log: LogLimit,
 }
@@ -78,43 +81,59 @@ impl Spill {
         };
         Ok(self.disk.insert(disk))
     }
+}
+
+impl Storage {
+    /// Whether segments can be written, read and deleted.
+    #[inline]
+    pub(in crate::net) fn can_spill(&self) -> bool {
+        self.spill.place.is_some() && self.aof.load.is_none()
+    }
+
+    /// Whether the threads for segments are running.
+    pub(in crate::net) fn has_segment_threads(&self) -> bool {
+        self.spill.disk.is_some()
+    }
 
     /// Whether commands that add jobs wait for the disk.
     #[inline]
     pub(in crate::net) fn throttles(&self) -> bool {
-        self.writes.throttles
-    }
-}
-
-impl Server {
-    /// Once per turn.
-    #[inline]
-    pub(in crate::net) fn spill_turn(&mut self) {
-        if self.spill.place.is_some() && self.aof.load.is_none() {
-            self.attend_to_segments();
-        }
+        self.spill.writes.throttles
     }
 
-    fn attend_to_segments(&mut self) {
+    /// Takes what the threads report. Returns the numbers of the segments that could not be written.
+    pub(in crate::net) fn take_segment_reports(
+        &mut self,
+        engine: &mut Engine,
+        config: &Configuration,
+        slack: &mut Slack,
+        now: UnixMillis,
+    ) -> Vec<u32> {
+        let mut failed = Vec::new();
         for report in self.spill.disk.as_ref().map(SegmentDisk::reports).unwrap_or_default() {
             match report {
-                Report::Written { number, size, result } => self.segment_written(number, size, result),
-                Report::Freed(sizes) => self.segments_freed(&sizes),
+                Report::Written { number, size, result: Ok(unmoved) } => {
+                    // Once for each `maxmemory` of written bodies.
+                    if self.spill.writes.written(number, size, unmoved) % config.maxmemory.0.max(1) < size {
+                        slack.give_back_gaps(resident_bytes(), engine.memory_use().total());
+                    }
+                }
+                Report::Written { number, result: Err(why), .. } => {
+                    self.segment_failed(why, now);
+                    failed.push(number);
+                }
+                Report::Freed(sizes) => self.segments_freed(&sizes, engine, now),
             }
         }
-        self.write_segments();
-        if self.spill.disk.is_some() {
-            self.finish_reads();
-            self.reclaim_segments();
-        }
+        failed
     }
 
-    /// When [`Server::spill_turn`] has something to do that no thread will report.
-    pub(in crate::net) fn next_spill_deadline(&self) -> Option<UnixMillis> {
+    /// When segments need work that no thread will report.
+    pub(super) fn next_spill_deadline(&self, engine: &Engine) -> Option<UnixMillis> {
         self.spill.place.as_ref().filter(|_| self.aof.load.is_none())?;
         let Spill { reads, messages, reclaim, .. } = &self.spill;
         [
-            self.engine.segments().next_work(),
+            engine.segments().next_work(),
             reads.next_deadline(),
             messages.next_deadline(),
             reclaim.next_deadline(),
@@ -124,27 +143,24 @@ impl Server {
         .min()
     }
 
-    fn spill_state(&self) -> SpillState {
-        let is_on =
-            self.config.appendonly && self.config.spill_max_bytes.0 > 0 && self.config.maxmemory.0 > 0;
+    fn spill_state(&self, engine: &Engine, config: &Configuration) -> SpillState {
+        let is_on = config.appendonly && config.spill_max_bytes.0 > 0 && config.maxmemory.0 > 0;
         match self.spill.writes.trouble {
             _ if !is_on => SpillState::Off,
-            _ if self.engine.segments().is_full() => SpillState::Full,
-            Some(trouble)
-                if self.engine.segments().next_work().is_some() || self.spill.writes.is_writing() =>
-            {
+            _ if engine.segments().is_full() => SpillState::Full,
+            Some(trouble) if engine.segments().next_work().is_some() || self.spill.writes.is_writing() => {
                 trouble
             }
             _ => SpillState::Ok,
         }
     }
 
-    pub(in crate::net) fn spill_facts(&self) -> SpillFacts {
+    pub(in crate::net) fn spill_facts(&self, engine: &Engine, config: &Configuration) -> SpillFacts {
         let mut facts = SpillFacts {
-            state: self.spill_state(),
-            max_bytes: self.config.spill_max_bytes.0,
+            state: self.spill_state(engine, config),
+            max_bytes: config.spill_max_bytes.0,
             written_bytes: self.spill.writes.written_bytes,
-            ..self.engine.segments().facts()
+            ..engine.segments().facts()
         };
         self.spill.reads.add_facts(&mut facts);
         facts
@@ -152,9 +168,9 @@ impl Server {
 
     /// The `OOM` error, with what keeps bodies from moving to disk.
     #[cold]
-    pub(in crate::net) fn out_of_memory_text(&self) -> String {
-        let remedy = match self.spill_state() {
-            SpillState::Off if !self.config.appendonly => "With appendonly yes, bodies spill to disk instead",
+    pub(in crate::net) fn out_of_memory_text(&self, engine: &Engine, config: &Configuration) -> String {
+        let remedy = match self.spill_state(engine, config) {
+            SpillState::Off if !config.appendonly => "With appendonly yes, bodies spill to disk instead",
             SpillState::Off => "With spill-max-bytes above 0, bodies spill to disk instead",
             SpillState::Ok => "Only bodies of 64 bytes or more spill to disk",
             SpillState::Full => "The bodies on disk have reached spill-max-bytes",

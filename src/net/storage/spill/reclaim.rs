@@ -2,7 +2,8 @@
 
 use crate::aof::Seq;
 use crate::disk::Order;
-use crate::net::server::Server;
+use crate::engine::internal::Engine;
+use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis};
 
 /// The pause after segments could not be freed, as during a backup.
@@ -28,25 +29,21 @@ impl Reclaim {
     }
 }
 
-impl Server {
-    pub(super) fn reclaim_segments(&mut self) {
+impl Storage {
+    pub(in crate::net) fn reclaim_segments(&mut self, engine: &Engine, now: UnixMillis) {
         let reclaim = &mut self.spill.reclaim;
-        reclaim.retry_at.take_if(|at| *at <= self.now);
-        if reclaim.ordered > 0
-            || reclaim.retry_at.is_some()
-            || self.engine.segments().unused().next().is_none()
-        {
+        reclaim.retry_at.take_if(|at| *at <= now);
+        if reclaim.ordered > 0 || reclaim.retry_at.is_some() || engine.segments().unused().next().is_none() {
             return;
         }
         let Some(file) = self.aof.file.as_mut().filter(|file| file.has_all_releases()) else { return };
         let is_idle = |number: &u32| !self.spill.reads.needs(*number);
         let order = if file.is_out_of_space() {
             // The log needs room before it can record that these jobs are over.
-            Order::Empty(self.engine.segments().finished().filter(is_idle).collect())
+            Order::Empty(engine.segments().finished().filter(is_idle).collect())
         } else {
-            let (numbers, position) = reclaim
-                .unused
-                .get_or_insert_with(|| (self.engine.segments().unused().collect(), file.position()));
+            let (numbers, position) =
+                reclaim.unused.get_or_insert_with(|| (engine.segments().unused().collect(), file.position()));
             if !file.await_durable(*position) {
                 return;
             }
@@ -62,10 +59,15 @@ impl Server {
         }
     }
 
-    pub(super) fn segments_freed(&mut self, sizes: &[(u32, Option<u64>)]) {
-        sizes.iter().for_each(|(number, size)| self.engine.segments_mut().set_size(*number, *size));
+    pub(super) fn segments_freed(
+        &mut self,
+        sizes: &[(u32, Option<u64>)],
+        engine: &mut Engine,
+        now: UnixMillis,
+    ) {
+        sizes.iter().for_each(|(number, size)| engine.segments_mut().set_size(*number, *size));
         if sizes.len() < std::mem::take(&mut self.spill.reclaim.ordered) {
-            self.spill.reclaim.retry_at = Some(self.now + RETRY_PAUSE);
+            self.spill.reclaim.retry_at = Some(now + RETRY_PAUSE);
         }
     }
 }

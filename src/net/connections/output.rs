@@ -1,0 +1,93 @@
+//! Writes replies to their sockets, and keeps those that wait for the AOF or for a spilled body.
+
+use super::Connections;
+use super::client::{Closing, OutputState};
+use crate::engine::HandedJob;
+use crate::net::storage::Storage;
+use crate::types::{Millis, UnixMillis};
+
+/// How often the leases are renewed of jobs whose replies wait for a body.
+const RENEWAL_PERIOD: Millis = Millis(100);
+
+impl Connections {
+    /// Whether a client's output must wait for the AOF. [`Connections::release_held`] then checks it again.
+    pub(in crate::net) fn is_held(&mut self, slot: u32, storage: &Storage) -> bool {
+        let Some(client) = self.get_mut(slot).filter(|client| client.closing != Closing::Now) else {
+            return false;
+        };
+        let (OutputState::Unchecked(hold) | OutputState::Held(hold)) = client.output_state else {
+            return false;
+        };
+        if storage.allows(hold) {
+            client.output_state = OutputState::Open;
+            return false;
+        }
+        if std::mem::replace(&mut client.output_state, OutputState::Held(hold)) != OutputState::Held(hold) {
+            self.awaiting_aof.push(slot);
+        }
+        true
+    }
+
+    /// Whether some output waits for the AOF.
+    pub(in crate::net) fn holds_output(&self) -> bool {
+        !self.awaiting_aof.is_empty()
+    }
+
+    /// Schedules a flush for the clients whose records are safe.
+    pub(in crate::net) fn release_held(&mut self, storage: &Storage) {
+        let mut held = std::mem::take(&mut self.awaiting_aof);
+        held.retain(|slot| {
+            let Some(client) = self.get_mut(*slot) else { return false };
+            let OutputState::Held(hold) = client.output_state else { return false };
+            let is_allowed = storage.allows(hold);
+            if is_allowed {
+                client.output_state = OutputState::Unchecked(hold);
+                self.mark_dirty(*slot);
+            }
+            !is_allowed
+        });
+        self.awaiting_aof = held;
+    }
+
+    /// The AOF was turned off. If records have not reached the disk, whoever waited is closed without a reply.
+    pub(in crate::net) fn end_holding(&mut self, all_written: bool) {
+        for slot in [std::mem::take(&mut self.awaiting_aof), self.dirty.clone()].concat() {
+            if let Some(client) = self.get_mut(slot)
+                && let OutputState::Unchecked(_) | OutputState::Held(_) = client.output_state
+            {
+                client.output_state = OutputState::Open;
+                if all_written { self.mark_dirty(slot) } else { self.close(slot, Closing::Now) }
+            }
+        }
+    }
+
+    pub(in crate::net) fn await_body(&mut self, slot: u32) {
+        if self.awaiting_bodies.is_empty() && self.renew_at <= self.now {
+            self.renew_at = self.now + RENEWAL_PERIOD;
+        }
+        self.awaiting_bodies.insert(slot);
+    }
+
+    /// Reads have finished, so the clients that wait for a body are flushed again.
+    pub(in crate::net) fn bodies_arrived(&mut self) {
+        std::mem::take(&mut self.awaiting_bodies).into_iter().for_each(|slot| self.mark_dirty(slot));
+    }
+
+    pub(in crate::net) fn next_renewal(&self) -> Option<UnixMillis> {
+        (!self.awaiting_bodies.is_empty()).then_some(self.renew_at)
+    }
+
+    /// The jobs whose replies wait for a body, if their leases are due for renewal.
+    pub(in crate::net) fn leases_to_renew(&mut self) -> Option<Vec<HandedJob>> {
+        self.next_renewal().filter(|at| *at <= self.now)?;
+        self.renew_at = self.now + RENEWAL_PERIOD;
+        self.awaiting_bodies.retain(|slot| self.slots[*slot as usize].is_some());
+        let clients = self.awaiting_bodies.iter().filter_map(|slot| self.get(*slot));
+        Some(
+            clients
+                .filter(|client| client.output.awaits_read())
+                .flat_map(|client| client.handed.unsent())
+                .collect(),
+        )
+    }
+}
