@@ -133,10 +133,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
     server.announce_seeds();
-    server.seal_links(&server.config.clone()).map_err(ServeError::Secret)?;
-    server.load_certificates(&server.config.clone()).map_err(ServeError::Secret)?;
-    server.open_audit_log().map_err(ServeError::Secret)?;
-    server.start_users().map_err(ServeError::Secret)?;
+    server.read_files().map_err(ServeError::Secret)?;
     server.follow_barrier();
     server.open_http();
     run_loop(server, &start_dir)
@@ -372,7 +369,7 @@ fn announce(server: &Server) {
     }
     if server.config.client_port() != 0
         && server.config.refuses_other_machines()
-        && server.users.is_open(None)
+        && server.security.users().is_open(None)
     {
         tracing::info!(
             "Clients of other machines are refused until there is a password or an address to listen on: set requirepass, \

@@ -37,7 +37,7 @@ impl Server {
             let _ = stream.write(b"-ERR max number of clients reached\r\n");
             return None;
         }
-        let is_open = self.users.is_open(self.config.requirepass.bytes());
+        let is_open = self.security.is_open();
         if is_open && self.config.refuses_other_machines() && stream.is_from_outside() {
             self.telemetry.traffic.count_rejected();
             self.deny(stream, &peer);

@@ -28,15 +28,10 @@ pub(crate) struct Client {
     pub(crate) closing: Closing,
     /// It may do everything: it gave the password, or its user may. Asked for only while there is a password, or users.
     pub(crate) authenticated: bool,
-    /// Its request is in the engine and not answered yet, and nothing else of it is run before.
-    pub(crate) blocked: bool,
+    pub(super) input_state: InputState,
     /// Jobs that it adds, one behind the other, without waiting for the answers, and answers that must stand behind
     /// theirs. The first one is not answered yet.
     pub(crate) awaiting: VecDeque<Awaited>,
-    /// Its next request must wait until nothing is awaited.
-    pub(crate) held_back: bool,
-    /// Its next request waits for the end of a pause of all clients.
-    pub(crate) held_by_pause: bool,
     pub(crate) is_monitor: bool,
     /// The socket may have bytes to read; edge-triggered readiness will not say so again.
     pub(crate) readable: bool,
@@ -119,6 +114,19 @@ pub(crate) enum ReplyMode {
     Skip,
 }
 
+/// What a connection's next request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InputState {
+    /// It runs as soon as it is complete, and the connection has budget left.
+    Ready,
+    /// The request before it is not answered yet.
+    Blocked,
+    /// Pipelined ADDJOBs before it are not answered yet.
+    BehindReplies,
+    /// CLIENT PAUSE, the start barrier, or bodies that must first move to disk.
+    Paused,
+}
+
 /// What a connection's output waits for. Replies have an order, so all of them wait for the last hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutputState {
@@ -181,10 +189,9 @@ impl Client {
             replies: ReplyMode::On,
             closing: Closing::No,
             authenticated: false,
-            blocked: false,
+            input_state: InputState::Ready,
             awaiting: VecDeque::new(),
-            held_back: false,
-            held_by_pause: false,
+
             is_monitor: false,
             readable: false,
             read_closed: false,
@@ -267,7 +274,7 @@ impl Client {
     pub(crate) fn asked(&self) -> impl Iterator<Item = ClientId> {
         let awaited =
             self.awaiting.iter().filter(|awaited| awaited.reply.is_none()).map(|awaited| awaited.id);
-        self.blocked.then_some(self.id).into_iter().chain(awaited)
+        self.is_blocked().then_some(self.id).into_iter().chain(awaited)
     }
 
     /// Puts an answer behind those that are awaited, or straight into the output if there are none.
@@ -330,6 +337,70 @@ impl Client {
 
     pub(in crate::net) fn is_draining(&self) -> bool {
         self.output_state == OutputState::Draining
+    }
+
+    #[inline]
+    pub(in crate::net) fn is_blocked(&self) -> bool {
+        self.input_state == InputState::Blocked
+    }
+
+    /// Runs no further request until the one with the returned ID is answered.
+    #[inline]
+    pub(in crate::net) fn block(&mut self) -> ClientId {
+        self.input_state = InputState::Blocked;
+        self.id
+    }
+
+    /// Returns whether it was blocked.
+    #[inline]
+    pub(in crate::net) fn unblock(&mut self) -> bool {
+        let was_blocked = self.is_blocked();
+        if was_blocked {
+            self.input_state = InputState::Ready;
+        }
+        was_blocked
+    }
+
+    /// The address of the other end.
+    pub(in crate::net) fn peer(&self) -> &str {
+        &self.about.peer
+    }
+
+    /// Who has logged in.
+    pub(in crate::net) fn user(&self) -> Option<&Arc<User>> {
+        self.about.user.as_ref()
+    }
+
+    pub(in crate::net) fn set_user(&mut self, user: Option<Arc<User>>) {
+        self.authenticated = user.as_ref().is_some_and(|user| user.is_unrestricted());
+        self.about.user = user;
+    }
+
+    /// Whether it is known to be allowed everything.
+    #[inline]
+    pub(in crate::net) fn is_unrestricted(&self) -> bool {
+        self.authenticated
+    }
+
+    /// Skips the permission checks until the users change.
+    pub(in crate::net) fn set_unrestricted(&mut self) {
+        self.authenticated = true;
+    }
+
+    pub(in crate::net) fn is_login_provisional(&self) -> bool {
+        self.about.is_login_provisional
+    }
+
+    pub(in crate::net) fn set_login_provisional(&mut self, is_provisional: bool) {
+        self.about.is_login_provisional = is_provisional;
+    }
+
+    /// Whether it waits, monitors or holds commands under permissions that were checked earlier.
+    pub(in crate::net) fn relies_on_earlier_checks(&self) -> bool {
+        self.is_blocked()
+            || self.is_monitor
+            || self.about.transaction.is_some()
+            || !self.about.executing.is_empty()
     }
 }
 

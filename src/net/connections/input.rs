@@ -1,6 +1,6 @@
 //! Reading what a client sent and running it: so much in one turn, that nobody waits for one client's flood.
 
-use super::client::{Closing, ReadEnd};
+use super::client::{Closing, InputState, ReadEnd};
 use super::limits::STRANGER_HOLDS;
 use crate::command::internal::{CommandSpec, resolve};
 use crate::engine::Effort;
@@ -46,7 +46,10 @@ impl Server {
         if !self.go_on_executing(slot) {
             return;
         }
-        self.connections.acting(slot).held_back = false;
+        let client = self.connections.acting(slot);
+        if !client.is_blocked() {
+            client.input_state = InputState::Ready;
+        }
         let mut scratch = std::mem::take(&mut self.scratch);
         let client = self.connections.acting(slot);
         let mut reader = std::mem::take(&mut client.reader);
@@ -74,19 +77,22 @@ impl Server {
     fn after_serving(&mut self, slot: u32, held: bool) {
         let client = self.connections.acting(slot);
         let pending = client.readable || held;
-        if client.held_back {
+        if client.input_state == InputState::BehindReplies {
             // The answers that are awaited set it going again.
             return;
         }
         if client.closing != Closing::No {
             return;
         }
-        if client.read_closed && client.blocked {
+        if client.read_closed && client.is_blocked() {
             // What it was answered before still reaches it.
-            self.withdraw(slot);
+            {
+                let asked = self.connections.withdraw(slot);
+                self.cancel(asked)
+            };
             return self.connections.close(slot, Closing::AfterReply);
         }
-        if client.blocked || std::mem::take(&mut client.held_by_pause) {
+        if client.input_state != InputState::Ready {
             return;
         }
         if client.read_closed && !pending && client.awaiting.is_empty() {
@@ -182,7 +188,7 @@ impl Server {
 
     /// One client must not fill the memory with a request that never ends.
     fn is_over_query_limit(&mut self, slot: u32, reader: &RequestReader, input: &[u8]) -> bool {
-        let limit = if self.is_stranger(slot) { STRANGER_HOLDS } else { MAX_QUERY_BUFFER };
+        let limit = if self.connections.is_anonymous(slot) { STRANGER_HOLDS } else { MAX_QUERY_BUFFER };
         let over = input.len() + reader.held_bytes() > limit;
         if over {
             let peer = &self.connections.acting(slot).about.peer;
@@ -237,7 +243,7 @@ impl Server {
         let Some(client) = self.connections.get(slot) else { return false };
         let has_room = client.output.len() < budget.output;
         // A client that is blocked may have an EXEC to go on with.
-        !client.blocked && has_room && client.closing == Closing::No && self.reactor.ending().is_none()
+        !client.is_blocked() && has_room && client.closing == Closing::No && self.reactor.ending().is_none()
     }
 
     /// Whether the next request must wait until the pause of all clients is over, bodies have moved to disk, or the
@@ -245,12 +251,14 @@ impl Server {
     #[cold]
     fn waits(&mut self, slot: u32, args: &Args<'_>) -> bool {
         let waits = self.is_starting()
-            || resolve(&self.commands, args).is_ok_and(if self.paused_until.is_some() {
+            || resolve(self.security.commands(), args).is_ok_and(if self.paused_until.is_some() {
                 CommandSpec::waits_for_pause
             } else {
                 CommandSpec::brings_bodies
             });
-        self.connections.acting(slot).held_by_pause = waits;
+        if waits {
+            self.connections.acting(slot).input_state = InputState::Paused;
+        }
         waits
     }
 
@@ -261,8 +269,11 @@ impl Server {
             return false;
         }
         let adds = reader.has_begun() || begins_addjob(rest);
-        client.held_back = !adds || client.awaiting.len() >= MOST_AWAITED;
-        client.held_back
+        let waits = !adds || client.awaiting.len() >= MOST_AWAITED;
+        if waits {
+            client.input_state = InputState::BehindReplies;
+        }
+        waits
     }
 }
 

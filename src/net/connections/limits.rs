@@ -2,25 +2,16 @@
 //! at the password, connections that hold too much.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
 use std::io::Write as _;
 use std::path::Path;
 
-use super::Cause;
 use super::client::Closing;
-use crate::acl::Verified;
 use crate::config::Configuration;
-use crate::engine::ClientId;
 use crate::net::log_limit::{LogLimit, Said};
 use crate::net::process::memory_limit;
 use crate::net::server::Server;
 use crate::net::socket::stream::Stream;
 use crate::resp::ProtocolError;
-use crate::types::{Millis, UnixMillis};
-
-/// How long a client waits for the answer to a wrong password. Nothing else of it runs meanwhile, so one connection
-/// makes four guesses in a second, however many it sends.
-const WRONG_PASSWORD: Millis = Millis(250);
 
 /// What a connection may hold that has not given the password: a request with a long password fits several times.
 pub(in crate::net) const STRANGER_HOLDS: usize = 64 * 1024;
@@ -33,8 +24,6 @@ const DENIED: &[u8] = b"-DENIED This server takes clients of its own machine onl
 /// Who gave a wrong password and has not been told yet, and what was logged about clients lately.
 #[derive(Debug)]
 pub(in crate::net) struct Guard {
-    /// All wait equally long, so the first one here is the first one due.
-    guessers: VecDeque<(UnixMillis, ClientId, &'static str)>,
     pub(in crate::net) log: LogLimit,
     /// What clients may make all connections hold together.
     pub(in crate::net) budget: u64,
@@ -42,12 +31,7 @@ pub(in crate::net) struct Guard {
 
 impl Guard {
     pub(in crate::net) fn new(config: &Configuration) -> Guard {
-        Guard { guessers: VecDeque::new(), log: LogLimit::default(), budget: client_budget(config) }
-    }
-
-    /// When the next guesser is told.
-    pub(in crate::net) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.guessers.front().map(|(at, _, _)| *at)
+        Guard { log: LogLimit::default(), budget: client_budget(config) }
     }
 }
 
@@ -75,12 +59,6 @@ impl Server {
         }
     }
 
-    /// Whether a client has yet to give the password.
-    pub(in crate::net) fn is_stranger(&self, slot: u32) -> bool {
-        let unproved = self.connections.get(slot).is_some_and(|client| !client.authenticated);
-        self.telemetry.needs_password && unproved && self.user_of(slot).is_none()
-    }
-
     /// Closes connections until the others hold no more than they may: strangers first, then those that hold most.
     pub(in crate::net) fn relieve_connections(&mut self) {
         let budget = self.guard.budget;
@@ -93,8 +71,9 @@ impl Server {
             self.connections.count_held(slot);
         }
         let all = self.connections.iter().filter(|(_, client)| client.counted > 0);
-        let mut holders: Vec<(bool, Reverse<usize>, u32)> =
-            all.map(|(slot, client)| (!self.is_stranger(slot), Reverse(client.counted), slot)).collect();
+        let mut holders: Vec<(bool, Reverse<usize>, u32)> = all
+            .map(|(slot, client)| (!self.connections.is_anonymous(slot), Reverse(client.counted), slot))
+            .collect();
         holders.sort_unstable();
         for (_, _, slot) in holders {
             if self.connections.held() <= budget {
@@ -117,7 +96,7 @@ impl Server {
 
     /// Ends a connection on which something else than requests came.
     pub(in crate::net) fn refuse_garbage(&mut self, slot: u32, error: ProtocolError) {
-        self.refuse(slot, format!("ERR {error}").as_bytes());
+        self.connections.refuse(slot, format!("ERR {error}").as_bytes());
         self.connections.close(slot, Closing::AfterReply);
         let protocol = match error {
             ProtocolError::Http => "HTTP",
@@ -131,49 +110,6 @@ impl Server {
                 "Connection closed: it speaks {protocol}, not the protocol of this port. A web page may be trying to \
                  command the server, or a client has the wrong port"
             );
-        }
-    }
-
-    /// Refuses a wrong password, after a while.
-    pub(in crate::net) fn refuse_password(&mut self, slot: u32, text: &'static str) {
-        if self.awaits_users() {
-            return self.refuse_slowly(slot, "LOADING Disque is loading the dataset in memory");
-        }
-        self.refuse_slowly(slot, text);
-        let client = self.connections.acting(slot);
-        if let Some(unsaid) = self.guard.log.due(Said::WrongPassword, self.reactor.now()) {
-            tracing::warn!(peer = %client.about.peer, unsaid, "A client gave a wrong password");
-        }
-    }
-
-    /// Refuses a login after a while, so that a client cannot keep the server busy with trying again.
-    pub(in crate::net) fn refuse_slowly(&mut self, slot: u32, text: &'static str) {
-        let client = self.connections.acting(slot);
-        // As if the engine had yet to answer.
-        client.blocked = true;
-        self.guard.guessers.push_back((self.reactor.now() + WRONG_PASSWORD, client.id, text));
-    }
-
-    /// Whether a tenant of this user has all the connections that it may have, without this one.
-    pub(in crate::net) fn is_tenant_crowded(&self, slot: u32, verified: &Verified) -> bool {
-        let Verified::User(user) = verified else { return false };
-        self.engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, most)| {
-            let others = self
-                .connections
-                .iter()
-                .filter(|(other, client)| *other != slot && client.closing != Closing::Now);
-            let users = others.filter_map(|(_, client)| client.about.user.as_ref());
-            users.filter(|user| user.belongs_to(tenant)).count() >= most as usize
-        })
-    }
-
-    /// Answers those who have waited long enough since their wrong password.
-    pub(in crate::net) fn answer_guessers(&mut self) {
-        while let Some((at, client, text)) = self.guard.guessers.front().copied()
-            && at <= self.reactor.now()
-        {
-            self.guard.guessers.pop_front();
-            self.connections.reply_failure(client, text, Cause::default());
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::engine::internal::{Effects, Reply};
 use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
-use client::{About, Awaited};
+use client::{About, Awaited, InputState};
 
 pub(in crate::net) use client::Client;
 pub(in crate::net) use client::Closing;
@@ -62,6 +62,8 @@ pub(crate) struct Connections {
     /// Slots whose output waits for a spilled body, and when the leases of their jobs are renewed.
     awaiting_bodies: BTreeSet<u32>,
     renew_at: UnixMillis,
+    /// Whether a client that has not logged in may do nothing.
+    demands_login: bool,
     /// Slots of MONITOR connections.
     pub(crate) monitors: Vec<u32>,
 }
@@ -107,7 +109,7 @@ impl Connections {
     pub(crate) fn await_answer(&mut self, slot: u32) {
         let id = self.new_id(slot);
         let client = self.acting(slot);
-        client.blocked = false;
+        client.unblock();
         let asked = std::mem::replace(&mut client.id, id);
         client.awaiting.push_back(Awaited { id: asked, reply: None });
     }
@@ -199,7 +201,14 @@ impl Connections {
 
     /// Writes the engine's reply to the client's output. `port` is what HELLO tells about this node.
     /// A reply for a connection that is gone has nowhere to go.
-    pub(crate) fn reply(&mut self, id: ClientId, reply: &Reply, effects: &Effects, cause: Cause, port: u16) {
+    pub(in crate::net) fn reply_from_engine(
+        &mut self,
+        id: ClientId,
+        reply: &Reply,
+        effects: &Effects,
+        cause: Cause,
+        port: u16,
+    ) {
         if let Reply::JobAndWorker(job) = reply {
             return self.reply_with_worker(id, job, effects, cause);
         }
@@ -276,8 +285,8 @@ impl Connections {
     }
 
     /// Answers the client's request in the engine with an error, because an effect before the reply failed.
-    pub(crate) fn reply_failure(&mut self, id: ClientId, text: &str, cause: Cause) {
-        self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text.as_bytes()));
+    pub(crate) fn reply_failure(&mut self, id: ClientId, text: &[u8], cause: Cause) {
+        self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text));
     }
 
     #[inline]
@@ -294,7 +303,7 @@ impl Connections {
         let write = writer(client);
         if client.id != id {
             if client.answer_awaited(id, write) {
-                let go_on = client.awaiting.is_empty() || client.held_back;
+                let go_on = client.awaiting.is_empty() || client.input_state == InputState::BehindReplies;
                 if go_on && Some(slot) != cause.requester {
                     self.mark_resume(slot);
                 }
@@ -302,7 +311,7 @@ impl Connections {
             }
             return;
         }
-        let was_blocked = std::mem::take(&mut client.blocked);
+        let was_blocked = client.unblock();
         if client.replies == ReplyMode::On {
             client.answer_in_order(write);
         }
@@ -314,7 +323,7 @@ impl Connections {
     }
 
     /// Writes a reply of the shell's own.
-    pub(crate) fn reply_value(&mut self, slot: u32, value: &Value) {
+    pub(in crate::net) fn reply(&mut self, slot: u32, value: Value) {
         self.reply_with(slot, |protocol, out| value.encode(protocol, out));
     }
 
@@ -330,5 +339,71 @@ impl Connections {
 
     pub(in crate::net) fn set_time(&mut self, now: UnixMillis) {
         self.now = now;
+    }
+
+    pub(in crate::net) fn now(&self) -> UnixMillis {
+        self.now
+    }
+
+    pub(in crate::net) fn reply_ok(&mut self, slot: u32) {
+        self.reply(slot, Value::ok());
+    }
+
+    /// Answers with an error; the text begins with its code.
+    pub(in crate::net) fn refuse(&mut self, slot: u32, text: &[u8]) {
+        let client = self.acting(slot);
+        if client.replies == ReplyMode::On {
+            client.answer_in_order(|output| write::error(output.bytes_mut(), text));
+        }
+        self.mark_dirty(slot);
+    }
+
+    /// Stops waiting for the client's requests. The engine must be told, so that it hands nothing more to them.
+    #[must_use]
+    pub(in crate::net) fn withdraw(&mut self, slot: u32) -> Vec<ClientId> {
+        let client = self.acting(slot);
+        let asked = client.asked().collect();
+        client.unblock();
+        asked
+    }
+
+    /// Ends a connection that has lost its permissions. Returns the requests that it withdraws.
+    #[must_use]
+    pub(in crate::net) fn revoke(&mut self, slot: u32) -> Vec<ClientId> {
+        self.monitors.retain(|monitor| *monitor != slot);
+        self.close(slot, Closing::AfterReply);
+        self.withdraw(slot)
+    }
+
+    pub(in crate::net) fn set_demands_login(&mut self, demands_login: bool) {
+        self.demands_login = demands_login;
+    }
+
+    /// Whether a client has yet to log in.
+    pub(in crate::net) fn is_anonymous(&self, slot: u32) -> bool {
+        self.demands_login
+            && self.get(slot).is_some_and(|client| !client.authenticated && client.user().is_none())
+    }
+
+    /// The users of the connections other than this one.
+    pub(in crate::net) fn other_users(&self, slot: u32) -> impl Iterator<Item = &Arc<User>> {
+        let others =
+            self.iter().filter(move |(other, client)| *other != slot && client.closing != Closing::Now);
+        others.filter_map(|(_, client)| client.user())
+    }
+
+    /// Whether a connection is open and still waits for the answer to this request.
+    pub(in crate::net) fn still_waits(&self, slot: u32, id: ClientId) -> bool {
+        self.get(slot)
+            .is_some_and(|client| client.id == id && client.is_blocked() && client.closing == Closing::No)
+    }
+
+    /// A command has run outside the reading of its connection, which goes on unless the command waits.
+    pub(in crate::net) fn resume_if_answered(&mut self, slot: u32) {
+        let client = self.acting(slot);
+        if !client.is_blocked() {
+            client.end_skip();
+            self.mark_resume(slot);
+        }
     }
 }

@@ -66,7 +66,7 @@ impl Server {
     /// A client that does not read its replies is closed before they fill the memory.
     pub(in crate::net) fn check_output_limit(&mut self, slot: u32) {
         let limit = self.config.client_output_buffer_limit;
-        let hard = if self.is_stranger(slot) { STRANGER_HOLDS as u64 } else { limit.hard.0 };
+        let hard = if self.connections.is_anonymous(slot) { STRANGER_HOLDS as u64 } else { limit.hard.0 };
         let client = self.connections.acting(slot);
         let len = client.output.len() as u64;
         let over_soft = limit.soft.0 > 0 && len >= limit.soft.0;

@@ -2,7 +2,7 @@
 
 use super::client::{Closing, ReplyMode, Transaction};
 use crate::command::Flags;
-use crate::command::internal::{CommandError, CommandSpec, Runs};
+use crate::command::internal::{CommandError, CommandSpec};
 use crate::net::server::{Server, Waiting};
 use crate::resp::write;
 use crate::types::{Args, Span};
@@ -15,24 +15,24 @@ impl Server {
     pub(in crate::net) fn multi(&mut self, slot: u32) {
         let about = &mut self.connections.acting(slot).about;
         if about.transaction.is_some() {
-            return self.refuse(slot, &CommandError::MultiNested.text());
+            return self.connections.refuse(slot, &CommandError::MultiNested.text());
         }
         about.transaction = Some(Transaction::default());
-        self.reply_ok(slot);
+        self.connections.reply_ok(slot);
     }
 
     pub(in crate::net) fn discard(&mut self, slot: u32) {
         match self.connections.acting(slot).about.transaction.take() {
-            Some(_) => self.reply_ok(slot),
-            None => self.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
+            Some(_) => self.connections.reply_ok(slot),
+            None => self.connections.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
         }
     }
 
     /// WATCH: nothing can change, so outside MULTI it has nothing to do.
     pub(in crate::net) fn watch(&mut self, slot: u32) {
         match self.connections.acting(slot).about.transaction {
-            Some(_) => self.refuse(slot, &CommandError::WatchInsideMulti.text()),
-            None => self.reply_ok(slot),
+            Some(_) => self.connections.refuse(slot, &CommandError::WatchInsideMulti.text()),
+            None => self.connections.reply_ok(slot),
         }
     }
 
@@ -41,14 +41,16 @@ impl Server {
     pub(in crate::net) fn exec(&mut self, slot: u32) {
         let client = self.connections.acting(slot);
         let transaction = match client.about.transaction.take() {
-            None => return self.refuse(slot, &CommandError::ExecWithoutMulti.text()),
+            None => return self.connections.refuse(slot, &CommandError::ExecWithoutMulti.text()),
             Some(transaction) if transaction.failed => {
-                return self.refuse(slot, &CommandError::ExecAborted.text());
+                return self.connections.refuse(slot, &CommandError::ExecAborted.text());
             }
             Some(transaction) => transaction,
         };
         if let Err(why) = self.check_again(slot, &transaction) {
-            return self.refuse(slot, &[b"EXECABORT Transaction discarded because of: ", &why[..]].concat());
+            return self
+                .connections
+                .refuse(slot, &[b"EXECABORT Transaction discarded because of: ", &why[..]].concat());
         }
         let client = self.connections.acting(slot);
         if client.replies == ReplyMode::On {
@@ -64,7 +66,7 @@ impl Server {
     pub(in crate::net) fn go_on_executing(&mut self, slot: u32) -> bool {
         loop {
             let client = self.connections.acting(slot);
-            if client.blocked || client.closing != Closing::No {
+            if client.is_blocked() || client.closing != Closing::No {
                 return client.about.executing.is_empty();
             }
             let Some((spec, mut command)) = client.about.executing.pop_front() else { break };
@@ -95,33 +97,24 @@ impl Server {
         if let Some(transaction) = &mut self.connections.acting(slot).about.transaction {
             transaction.failed = true;
         }
-        self.refuse(slot, text);
-    }
-
-    /// Checks a restricted user's rights to the queues and jobs of a command, without running it. A command with invalid
-    /// arguments passes, and fails when it runs.
-    pub(in crate::net) fn authorize_queued<'a>(
-        &mut self,
-        slot: u32,
-        spec: &CommandSpec,
-        words: impl Iterator<Item = &'a [u8]>,
-    ) -> Result<(), Vec<u8>> {
-        let Runs::InEngine(parse) = spec.runs else { return Ok(()) };
-        // Parsing takes the body out of the arguments, so it gets a copy.
-        let mut words: Vec<Vec<u8>> = words.map(<[u8]>::to_vec).collect();
-        let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
-        parse(Args::new(&spans, &[], &mut words)).map_or(Ok(()), |request| self.authorize(slot, &request))
+        self.connections.refuse(slot, text);
     }
 
     /// Repeats the checks whose outcome may have changed since the commands were queued.
     fn check_again(&mut self, slot: u32, transaction: &Transaction) -> Result<(), Vec<u8>> {
-        let is_restricted = self.is_restricted(slot);
+        let is_restricted = self.security.is_restricted(self.connections.acting(slot));
         for (spec, words) in &transaction.commands {
             if let Some(why) = self.storage.aof_failure().filter(|_| spec.needs_working_aof()) {
                 return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
             }
             if is_restricted {
-                self.authorize_queued(slot, spec, words.iter().map(Vec::as_slice))?;
+                self.security.authorize_queued(
+                    self.connections.acting(slot),
+                    spec,
+                    words.iter().map(Vec::as_slice),
+                    &self.engine,
+                    self.reactor.now(),
+                )?;
             }
         }
         Ok(())

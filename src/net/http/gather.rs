@@ -147,7 +147,7 @@ impl Server {
             nodes,
             http: &http,
             refused_scheduled_jobs: self.engine.schedule_totals().refused,
-            certificate_expiry: self.certificates.expiry(),
+            certificate_expiry: self.security.certificate_expiry(),
         })
     }
 

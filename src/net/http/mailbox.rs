@@ -11,10 +11,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::response::Response;
-use super::{HttpTls, Settings, Shared};
+use super::{Settings, Shared};
 use crate::admin::HttpFacts;
 use crate::engine::internal::{Input, Request};
 use crate::engine::{AskPiece, ClientId};
+use crate::net::security::HttpTls;
 use crate::net::server::Server;
 use crate::types::{JobSearch, NodeId, Piece};
 
@@ -188,7 +189,7 @@ impl Server {
     /// Publishes the users and the run-time parameters to the HTTP thread.
     pub(in crate::net) fn configure_http(&self) {
         if let Some(mailbox) = &self.http {
-            *mailbox.shared.settings.write() = Settings::of(&self.config, &self.users);
+            *mailbox.shared.settings.write() = Settings::of(&self.config, self.security.users());
         }
     }
 

@@ -50,6 +50,7 @@ use tokio::task::LocalSet;
 
 use super::connections::client_budget;
 use super::listener;
+use super::security::HttpTls;
 use super::socket::listener::{ListenError, Place};
 use crate::acl::Users;
 use crate::config::Configuration;
@@ -58,7 +59,6 @@ use mailbox::EventLoop;
 
 pub(crate) use deliveries::Deliveries;
 pub(crate) use mailbox::Mailbox;
-pub(super) use socket::HttpTls;
 
 /// Concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which keeps the
 /// mailbox short for health checks.

@@ -184,7 +184,7 @@ impl Server {
     /// `None` for a client that has never fetched jobs.
     fn worker(&self, client: &Client) -> Option<Value> {
         let about = &client.about;
-        let is_waiting = client.blocked && client.last_command.is_some_and(CommandSpec::fetches_jobs);
+        let is_waiting = client.is_blocked() && client.last_command.is_some_and(CommandSpec::fetches_jobs);
         let latest = client.handed.latest_first().next();
         if !is_waiting && latest.is_none() && about.fetched_queues.is_empty() {
             return None;

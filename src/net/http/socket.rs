@@ -7,11 +7,9 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -19,6 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::Deliveries;
+use crate::net::security::HttpTls;
 
 /// How long a request's head may take to arrive, including the idle time before it.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,14 +25,6 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of the following requests is buffered while watching for the end of the stream.
 const MAX_READ_AHEAD: usize = 8 * 1024;
-
-/// The TLS configuration for new connections.
-#[derive(Clone)]
-pub(in crate::net) struct HttpTls {
-    pub(in crate::net) config: Arc<ServerConfig>,
-    /// Whether all requests but health checks need a client certificate.
-    pub(in crate::net) needs_certificate: bool,
-}
 
 trait Transport: AsyncRead + AsyncWrite + Unpin {
     fn tcp(&self) -> &TcpStream;

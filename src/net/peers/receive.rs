@@ -57,7 +57,9 @@ impl Server {
         let mut scratch = std::mem::take(&mut self.scratch);
         let stop = self.read_link(slot, via, &mut reader, &mut scratch);
         self.scratch = scratch;
-        self.follow_users();
+        if self.security.has_stale_users(&self.engine) {
+            self.adopt_users();
+        }
         let Some(link) = self.peers.links.get_mut(slot) else { return };
         self.peers.input_held += reader.pending();
         link.reader = reader;

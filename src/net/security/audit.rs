@@ -1,19 +1,16 @@
 //! `audit-log`: a line for each command by which somebody changes the server, its users or whole queues.
-//!
-//! It hangs on the check for MONITOR, so that nobody pays for it who does not want it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
+use super::Security;
 use crate::admin::trace_line;
 use crate::command::internal::CommandSpec;
+use crate::config::Configuration;
+use crate::net::connections::Client;
 use crate::net::process::os_text;
-use crate::net::server::Server;
 use crate::types::Args;
-
-/// Stands among the slots of MONITOR connections while there is a log. No client has it.
-const LOG_SLOT: u32 = u32::MAX;
 
 /// Commands that change something by what their first word says, and the words that change nothing.
 const WITH_WORDS: [&str; 7] = ["config", "acl", "client", "cluster", "debug", "qconf", "cron"];
@@ -39,28 +36,32 @@ const ALWAYS: [&str; 11] = [
 /// How many words are kept: what follows may be the body of a job.
 const MOST_WORDS: usize = 6;
 
-impl Server {
+impl Security {
     /// Opens the log anew, if there is to be one: at the start, and after SIGHUP. If that fails, the old file stays.
-    pub(in crate::net) fn open_audit_log(&mut self) -> Result<(), String> {
-        let Some(path) = &self.config.audit_log else { return Ok(()) };
-        let path = self.config.path_of(path);
+    pub(in crate::net) fn open_audit_log(&mut self, config: &Configuration) -> Result<(), String> {
+        let Some(path) = &config.audit_log else { return Ok(()) };
+        let path = config.path_of(path);
         let file = open(&path);
         let file = file.map_err(|error| format!("audit-log {}: {}", path.display(), os_text(&error)))?;
-        if self.audit.replace(file).is_none() {
-            self.connections.monitors.push(LOG_SLOT);
-        }
+        self.audit = Some(file);
         Ok(())
     }
 
     /// Writes a line if the command is one of those. In the form of MONITOR, with the user behind the address.
-    pub(in crate::net) fn audit(&mut self, slot: u32, spec: &CommandSpec, args: &Args<'_>) {
+    pub(in crate::net) fn audit(
+        &mut self,
+        client: &Client,
+        spec: &CommandSpec,
+        args: &Args<'_>,
+        now_us: u64,
+    ) {
         if self.audit.is_none() || !is_change(spec, args) {
             return;
         }
         let user = self
-            .user_of(slot)
+            .user_of(client)
             .map_or("default".into(), |user| String::from_utf8_lossy(user.name()).into_owned());
-        let peer = format!("{} {user}", self.connections.acting(slot).about.peer);
+        let peer = format!("{} {user}", client.peer());
         let words = match spec.name {
             "cron" => 3,
             // Else harmless values in front could hide a change.
@@ -69,13 +70,18 @@ impl Server {
         };
         let words: Vec<&[u8]> = args.iter().take(words).collect();
         let mut line = Vec::new();
-        trace_line(self.reactor.clock().now_us(), &peer, spec.name, words.into_iter(), &mut line);
+        trace_line(now_us, &peer, spec.name, words.into_iter(), &mut line);
         // Without the sign and the line end of the protocol.
         let text = line.strip_prefix(b"+").unwrap_or(&line).trim_ascii_end();
         let written = self.audit.as_mut().map_or(Ok(()), |file| file.write_all(&[text, b"\n"].concat()));
         if let Err(error) = written {
             tracing::error!(%error, "the audit log cannot be written");
         }
+    }
+
+    #[inline]
+    pub(in crate::net) fn has_audit_log(&self) -> bool {
+        self.audit.is_some()
     }
 }
 

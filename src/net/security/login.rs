@@ -1,17 +1,26 @@
-//! Commands about the connection itself: AUTH, HELLO with a version, PING, SELECT, RESET, QUIT.
+//! Logins: AUTH, and HELLO with a protocol version.
 
+use std::borrow::Cow;
+
+use super::Security;
 use crate::acl::Verified;
 use crate::command::internal::{CommandError, integer};
-use crate::net::connections::{BAD_NAME, Closing, ReplyMode};
-use crate::net::server::Server;
-use crate::resp::{Protocol, Value};
-use crate::types::Args;
+use crate::config::Configuration;
+use crate::engine::internal::Engine;
+use crate::net::connections::{BAD_NAME, Cause, Client, Connections};
+use crate::net::log_limit::Said;
+use crate::resp::Protocol;
 use crate::types::limits::is_client_name;
+use crate::types::{Args, Millis};
 
 /// The user of those who name none.
 const USER: &[u8] = b"default";
 const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const CROWDED: &str = "ERR max number of clients reached for this tenant (tenant-max-connections of QCONF)";
+
+/// How long a client waits for the answer to a wrong password. Nothing else of it runs meanwhile, so one connection
+/// makes four guesses in a second, however many it sends.
+const WRONG_PASSWORD: Millis = Millis(250);
 
 /// What HELLO was asked for, once everything about it is known to be right.
 #[derive(Debug, Default)]
@@ -20,124 +29,92 @@ struct Handshake {
     name: Option<Vec<u8>>,
 }
 
-impl Server {
-    /// AUTH password, or AUTH default password.
-    pub(in crate::net) fn auth(&mut self, slot: u32, args: &Args<'_>) {
+impl Security {
+    /// AUTH password, or AUTH user password. A login `is_provisional` while the users may be out of date.
+    pub(in crate::net) fn auth(
+        &mut self,
+        slot: u32,
+        args: &Args<'_>,
+        connections: &mut Connections,
+        engine: &Engine,
+        config: &Configuration,
+        is_provisional: bool,
+    ) {
         let (user, password) = match args.len() {
             2 => (None, args.at(1)),
             3 => (Some(args.at(1)), args.at(2)),
-            _ => return self.refuse(slot, &CommandError::WrongArity("auth").text()),
+            _ => return connections.refuse(slot, &CommandError::WrongArity("auth").text()),
         };
-        let expected = self.config.requirepass.bytes();
+        let expected = config.requirepass.bytes();
         let name = user.unwrap_or(USER);
         match self.users.verify(name, password, expected) {
             Some(Verified::Anybody) if user.is_none() => {
-                self.refuse(slot, b"ERR Client sent AUTH, but no password is set");
+                connections.refuse(slot, b"ERR Client sent AUTH, but no password is set");
             }
-            Some(verified) if self.is_tenant_crowded(slot, &verified) => self.refuse_slowly(slot, CROWDED),
+            Some(verified) if is_tenant_full(slot, &verified, connections, engine) => {
+                self.refuse_slowly(slot, CROWDED.as_bytes().into(), connections)
+            }
             // Libraries send a user and a password whenever the application has them.
             Some(verified) => {
-                self.log_in(slot, verified);
-                self.reply_ok(slot);
+                log_in(connections.acting(slot), verified, is_provisional);
+                connections.reply_ok(slot);
             }
-            None if !self.telemetry.needs_password => self.refuse(slot, WRONG_PASS.as_bytes()),
+            None if !self.checks_permissions => connections.refuse(slot, WRONG_PASS.as_bytes()),
             None => {
-                let name = name.to_vec();
-                self.log_denial(slot, "auth", b"AUTH".to_vec(), name.clone());
+                self.log_failed_login(slot, b"AUTH", name, connections);
                 if name != USER {
-                    return self.refuse_password(slot, WRONG_PASS);
+                    return self.refuse_password(slot, WRONG_PASS, connections, is_provisional);
                 }
                 // A connection that had authenticated loses it.
-                let client = self.connections.acting(slot);
-                (client.authenticated, client.about.user) = (false, None);
-                self.refuse_password(slot, "ERR invalid password");
+                connections.acting(slot).set_user(None);
+                self.refuse_password(slot, "ERR invalid password", connections, is_provisional);
             }
         }
-    }
-
-    fn log_in(&mut self, slot: u32, verified: Verified) {
-        let is_provisional = self.awaits_users();
-        let client = self.connections.acting(slot);
-        client.about.is_login_provisional = is_provisional;
-        match verified {
-            // Nothing was proved: a password that is set later must still be given.
-            Verified::Anybody => (client.authenticated, client.about.user) = (false, None),
-            Verified::User(user) => {
-                client.authenticated = user.is_unrestricted();
-                client.about.user = Some(user);
-            }
-        }
-    }
-
-    pub(in crate::net) fn ping(&mut self, slot: u32, args: &Args<'_>) {
-        match args.len() {
-            1 => self.reply(slot, Value::status("PONG")),
-            2 => self.reply(slot, Value::bulk(args.at(1))),
-            _ => self.refuse(slot, &CommandError::WrongArity("ping").text()),
-        }
-    }
-
-    pub(in crate::net) fn select(&mut self, slot: u32, index: &[u8]) {
-        match integer(index) {
-            Ok(0) => self.reply_ok(slot),
-            Ok(_) => self.refuse(slot, b"ERR DB index is out of range"),
-            Err(error) => self.refuse(slot, &error.text()),
-        }
-    }
-
-    pub(in crate::net) fn quit(&mut self, slot: u32) {
-        self.reply_ok(slot);
-        self.connections.close(slot, Closing::AfterReply);
-    }
-
-    /// RESET: as if the connection were new.
-    pub(in crate::net) fn reset(&mut self, slot: u32) {
-        let client = self.connections.acting(slot);
-        client.protocol = Protocol::Resp2;
-        client.replies = ReplyMode::On;
-        client.authenticated = false;
-        client.about.user = None;
-        client.about.name.clear();
-        client.about.transaction = None;
-        if std::mem::take(&mut client.is_monitor) {
-            self.connections.monitors.retain(|monitor| *monitor != slot);
-        }
-        self.reply(slot, Value::status("RESET"));
     }
 
     /// HELLO with a protocol version: the handshake of Redis clients. Nothing changes unless
     /// everything about it is right.
-    pub(in crate::net) fn handshake(&mut self, slot: u32, args: &Args<'_>) {
+    pub(in crate::net) fn handshake(
+        &mut self,
+        slot: u32,
+        args: &Args<'_>,
+        connections: &mut Connections,
+        engine: &Engine,
+        config: &Configuration,
+        is_provisional: bool,
+    ) {
         let protocol = match integer(args.at(1)) {
             Ok(2) => Protocol::Resp2,
             Ok(3) => Protocol::Resp3,
-            Ok(_) => return self.refuse(slot, b"NOPROTO unsupported protocol version"),
-            Err(_) => return self.refuse(slot, b"ERR Protocol version is not an integer or out of range"),
+            Ok(_) => return connections.refuse(slot, b"NOPROTO unsupported protocol version"),
+            Err(_) => {
+                return connections.refuse(slot, b"ERR Protocol version is not an integer or out of range");
+            }
         };
-        match self.read_handshake(slot, args) {
-            Ok(Handshake { user: Some(user), .. }) if self.is_tenant_crowded(slot, &user) => {
-                self.refuse_slowly(slot, CROWDED);
+        match self.read_handshake(slot, args, connections, config) {
+            Ok(Handshake { user: Some(user), .. }) if is_tenant_full(slot, &user, connections, engine) => {
+                self.refuse_slowly(slot, CROWDED.as_bytes().into(), connections);
             }
             Ok(handshake) => {
                 if let Some(verified) = handshake.user {
-                    self.log_in(slot, verified);
+                    log_in(connections.acting(slot), verified, is_provisional);
                 }
-                let client = self.connections.acting(slot);
-                if let Some(name) = handshake.name {
-                    client.about.name = name;
-                }
-                client.protocol = protocol;
-                let greeting = self.greeting(slot);
-                self.reply(slot, greeting);
+                connections.greet(slot, protocol, handshake.name, engine.me());
             }
-            Err(error) if error == WRONG_PASS.as_bytes() && self.telemetry.needs_password => {
-                self.refuse_password(slot, WRONG_PASS);
+            Err(error) if error == WRONG_PASS.as_bytes() && self.checks_permissions => {
+                self.refuse_password(slot, WRONG_PASS, connections, is_provisional);
             }
-            Err(error) => self.refuse(slot, &error),
+            Err(error) => connections.refuse(slot, &error),
         }
     }
 
-    fn read_handshake(&mut self, slot: u32, args: &Args<'_>) -> Result<Handshake, Vec<u8>> {
+    fn read_handshake(
+        &mut self,
+        slot: u32,
+        args: &Args<'_>,
+        connections: &mut Connections,
+        config: &Configuration,
+    ) -> Result<Handshake, Vec<u8>> {
         let mut handshake = Handshake::default();
         let mut credentials = None;
         let mut at = 2;
@@ -154,46 +131,73 @@ impl Server {
                 _ => return Err([b"ERR Syntax error in HELLO option '", word, b"'"].concat()),
             }
         }
-        self.check_credentials(slot, credentials, &mut handshake)?;
+        if let Some((user, password)) = credentials {
+            let verified = self.users.verify(user, password, config.requirepass.bytes());
+            if verified.is_none() {
+                self.log_failed_login(slot, b"HELLO", user, connections);
+            }
+            handshake.user = Some(verified.ok_or_else(|| WRONG_PASS.as_bytes().to_vec())?);
+        } else if connections.is_anonymous(slot) {
+            return Err(NOAUTH_HELLO.to_vec());
+        }
         match &handshake.name {
             Some(name) if !is_client_name(name) => Err(BAD_NAME.to_vec()),
             _ => Ok(handshake),
         }
     }
 
-    fn check_credentials(
-        &mut self,
-        slot: u32,
-        credentials: Option<(&[u8], &[u8])>,
-        handshake: &mut Handshake,
-    ) -> Result<(), Vec<u8>> {
-        if let Some((user, password)) = credentials {
-            let verified = self.users.verify(user, password, self.config.requirepass.bytes());
-            if verified.is_none() {
-                self.log_denial(slot, "auth", b"HELLO".to_vec(), user.to_vec());
-            }
-            handshake.user = Some(verified.ok_or_else(|| WRONG_PASS.as_bytes().to_vec())?);
-        } else if self.is_stranger(slot) {
-            return Err(NOAUTH_HELLO.to_vec());
-        }
-        Ok(())
+    fn log_failed_login(&mut self, slot: u32, command: &[u8], user: &[u8], connections: &mut Connections) {
+        let now = connections.now();
+        self.log_denial(connections.acting(slot), "auth", command.to_vec(), user.to_vec(), now);
     }
 
-    fn greeting(&mut self, slot: u32) -> Value {
-        let node = self.engine.me().to_string();
-        let client = self.connections.acting(slot);
-        let proto = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
-        Value::Map(vec![
-            ("server".into(), "disque".into()),
-            ("version".into(), env!("CARGO_PKG_VERSION").into()),
-            ("proto".into(), Value::Int(proto)),
-            ("id".into(), Value::Int(client.about.serial as i64)),
-            ("mode".into(), "standalone".into()),
-            ("role".into(), "master".into()),
-            ("modules".into(), Value::Array(Vec::new())),
-            ("node".into(), node.into()),
-        ])
+    /// Refuses a wrong password, after a while. While the users may be out of date, the client is told to try again.
+    fn refuse_password(
+        &mut self,
+        slot: u32,
+        text: &'static str,
+        connections: &mut Connections,
+        is_provisional: bool,
+    ) {
+        if is_provisional {
+            return self.refuse_slowly(slot, CommandError::Loading.text(), connections);
+        }
+        self.refuse_slowly(slot, text.as_bytes().into(), connections);
+        if let Some(unsaid) = self.log.due(Said::WrongPassword, connections.now()) {
+            tracing::warn!(peer = %connections.acting(slot).peer(), unsaid, "A client gave a wrong password");
+        }
     }
+
+    /// Refuses a login after a while, so that a client cannot keep the server busy with trying again.
+    fn refuse_slowly(&mut self, slot: u32, text: Cow<'static, [u8]>, connections: &mut Connections) {
+        let client = connections.acting(slot).block();
+        self.refusals.push_back((connections.now() + WRONG_PASSWORD, client, text));
+    }
+
+    /// Answers the failed logins that have waited long enough.
+    pub(in crate::net) fn answer_failed_logins(&mut self, connections: &mut Connections) {
+        let now = connections.now();
+        while let Some((_, client, text)) = self.refusals.pop_front_if(|(at, ..)| *at <= now) {
+            connections.reply_failure(client, &text, Cause::default());
+        }
+    }
+}
+
+fn log_in(client: &mut Client, verified: Verified, is_provisional: bool) {
+    client.set_login_provisional(is_provisional);
+    client.set_user(match verified {
+        // Nothing was proved: a password that is set later must still be given.
+        Verified::Anybody => None,
+        Verified::User(user) => Some(user),
+    });
+}
+
+/// Whether a tenant of this user has all the connections that it may have, without this one.
+fn is_tenant_full(slot: u32, verified: &Verified, connections: &Connections, engine: &Engine) -> bool {
+    let Verified::User(user) = verified else { return false };
+    engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, most)| {
+        connections.other_users(slot).filter(|user| user.belongs_to(tenant)).count() >= most as usize
+    })
 }
 
 const NOAUTH_HELLO: &[u8] = b"NOAUTH HELLO must be called with the client already authenticated, otherwise the \

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Security;
 use crate::command::internal::CommandSpec;
 use crate::engine::internal::{Engine, Request};
 use crate::engine::{AskPiece, ClientId};
-use crate::net::connections::Closing;
-use crate::net::server::{Server, Waiting};
+use crate::net::connections::{Client, Connections};
 use crate::types::extras::{ENDED, ENDED_IN};
-use crate::types::{Args, JobId, JobSearch, Millis, Piece, Span, UnixMillis};
+use crate::types::{Args, JobId, JobSearch, Millis, Piece, UnixMillis};
 
 /// The commands that can change a job on another node.
 const COMMANDS: [&str; 6] = ["ackjob", "fastack", "nack", "working", "enqueue", "cancel"];
@@ -24,18 +24,26 @@ const FIRST_NUMBER: u64 = 1 << 62;
 
 /// A command that waits for the queues of its jobs.
 #[derive(Debug)]
-struct Lookup {
+pub(in crate::net) struct Lookup {
     slot: u32,
     client: ClientId,
     spec: &'static CommandSpec,
     words: Vec<Vec<u8>>,
-    waiting: Waiting,
+    may_wait: bool,
     unasked: Vec<JobId>,
     /// The jobs of the current round that are not found yet, and how many of its requests are unanswered.
     open: BTreeSet<JobId>,
     unanswered: usize,
     deadline: UnixMillis,
     found: BTreeMap<JobId, Vec<u8>>,
+}
+
+/// A command whose lookup is complete.
+pub(in crate::net) struct ReadyCommand {
+    pub(in crate::net) slot: u32,
+    pub(in crate::net) spec: &'static CommandSpec,
+    pub(in crate::net) words: Vec<Vec<u8>>,
+    pub(in crate::net) may_wait: bool,
 }
 
 /// All commands that wait.
@@ -62,11 +70,72 @@ impl Lookups {
     pub(in crate::net) fn next_deadline(&self) -> Option<UnixMillis> {
         self.rounds.values().map(|lookup| lookup.deadline).min()
     }
+}
+
+impl Security {
+    /// Blocks the client if its command cannot be checked without other nodes. [`Security::start_round`] must then follow.
+    #[cold]
+    #[inline(never)]
+    pub(in crate::net) fn begin_lookup(
+        &self,
+        slot: u32,
+        client: &mut Client,
+        spec: &'static CommandSpec,
+        args: &Args<'_>,
+        may_wait: bool,
+        engine: &Engine,
+    ) -> Option<Lookup> {
+        if !COMMANDS.contains(&spec.name)
+            || engine.is_alone()
+            || self.user_of(client).is_none_or(|user| user.has_all_queues())
+        {
+            return None;
+        }
+        let ids = args.iter().filter_map(|word| JobId::parse(word).ok());
+        let unasked: Vec<JobId> = ids.filter(|id| engine.queue_of(id).is_none()).collect();
+        (!unasked.is_empty()).then(|| Lookup {
+            slot,
+            client: client.block(),
+            spec,
+            words: args.to_vecs(),
+            may_wait,
+            unasked,
+            open: BTreeSet::new(),
+            unanswered: 0,
+            deadline: UnixMillis(0),
+            found: BTreeMap::new(),
+        })
+    }
+
+    /// Returns the requests by which the engine asks the other nodes for the next jobs of a lookup.
+    pub(in crate::net) fn start_round(
+        &mut self,
+        mut lookup: Lookup,
+        engine: &Engine,
+        now: UnixMillis,
+    ) -> Vec<Request<'static>> {
+        let mut nodes = engine.nodes_to_ask().0;
+        nodes.retain(|node| *node != engine.me());
+        let first = lookup.unasked.len().saturating_sub(JOBS_AT_ONCE);
+        lookup.open = lookup.unasked.drain(first..).collect();
+        lookup.unanswered = lookup.open.len() * nodes.len();
+        lookup.deadline = if nodes.is_empty() { now } else { now + TIMEOUT };
+        self.lookups.last_number += 1;
+        let question = FIRST_NUMBER + self.lookups.last_number;
+        let pairs = lookup.open.iter().flat_map(|id| nodes.iter().map(move |node| (id, *node)));
+        let requests = pairs.map(|(id, node)| {
+            let search = Some(JobSearch { text: id.text().to_vec().into(), ..JobSearch::default() });
+            Request::AskPiece(Box::new(AskPiece { node, question, cursor: 0, search }))
+        });
+        let requests = requests.collect();
+        self.lookups.rounds.insert(question, lookup);
+        requests
+    }
 
     /// Takes a node's answer, if it belongs to a lookup.
     #[cold]
-    pub(in crate::net) fn take_answer(&mut self, number: u64, piece: &Piece<'_>, now: UnixMillis) {
-        let Some(lookup) = self.rounds.get_mut(&number) else { return };
+    pub(in crate::net) fn take_lookup_answer(&mut self, number: u64, piece: &Piece<'_>, now: UnixMillis) {
+        let Some(lookup) = self.lookups.rounds.get_mut(&number) else { return };
         for job in piece.jobs.iter().map(|found| &found.job) {
             let queue =
                 if job.extras.get(ENDED).is_some() { job.extras.get(ENDED_IN) } else { Some(&*job.queue) };
@@ -77,96 +146,42 @@ impl Lookups {
         lookup.unanswered = lookup.unanswered.saturating_sub(1);
         lookup.deadline = if lookup.open.is_empty() || lookup.unanswered == 0 { now } else { now + TIMEOUT };
     }
+
+    /// The lookups whose round is over.
+    pub(in crate::net) fn take_finished_rounds(&mut self, now: UnixMillis) -> Vec<Lookup> {
+        if self.lookups.rounds.is_empty() {
+            return Vec::new();
+        }
+        self.lookups
+            .rounds
+            .extract_if(.., |_, lookup| lookup.deadline <= now)
+            .map(|(_, lookup)| lookup)
+            .collect()
+    }
+
+    /// Checks permissions with what the lookup has found, until [`Security::end_lookup`].
+    pub(in crate::net) fn apply_lookup(&mut self, lookup: Lookup) -> ReadyCommand {
+        let Lookup { slot, spec, words, may_wait, found, .. } = lookup;
+        self.lookups.found = found;
+        ReadyCommand { slot, spec, words, may_wait }
+    }
+
+    /// The command has run. Its outcomes get the names of their queues.
+    pub(in crate::net) fn end_lookup(&mut self, engine: &mut Engine) {
+        for (id, queue) in std::mem::take(&mut self.lookups.found) {
+            engine.set_queue_of_outcome(id, &queue);
+        }
+    }
 }
 
-impl Server {
-    /// Blocks the client if its command cannot be judged without other nodes. False if the command can run now.
-    #[cold]
-    #[inline(never)]
-    pub(in crate::net) fn begin_lookup(
-        &mut self,
-        slot: u32,
-        spec: &'static CommandSpec,
-        args: &Args<'_>,
-        waiting: Waiting,
-    ) -> bool {
-        if !COMMANDS.contains(&spec.name)
-            || self.engine.is_alone()
-            || self.user_of(slot).is_none_or(|user| user.has_all_queues())
-        {
-            return false;
-        }
-        let ids = args.iter().filter_map(|word| JobId::parse(word).ok());
-        let unasked: Vec<JobId> = ids.filter(|id| self.engine.queue_of(id).is_none()).collect();
-        if unasked.is_empty() {
-            return false;
-        }
-        let client = self.connections.acting(slot);
-        client.blocked = true;
-        let lookup = Lookup {
-            slot,
-            client: client.id,
-            spec,
-            words: args.to_vecs(),
-            waiting,
-            unasked,
-            open: BTreeSet::new(),
-            unanswered: 0,
-            deadline: self.reactor.now(),
-            found: BTreeMap::new(),
-        };
-        self.ask_for_queues(lookup);
-        true
+impl Lookup {
+    /// Whether its client still waits for it.
+    pub(in crate::net) fn is_awaited(&self, connections: &Connections) -> bool {
+        connections.still_waits(self.slot, self.client)
     }
 
-    fn ask_for_queues(&mut self, mut lookup: Lookup) {
-        let mut nodes = self.engine.nodes_to_ask().0;
-        nodes.retain(|node| *node != self.engine.me());
-        let first = lookup.unasked.len().saturating_sub(JOBS_AT_ONCE);
-        lookup.open = lookup.unasked.drain(first..).collect();
-        lookup.unanswered = lookup.open.len() * nodes.len();
-        lookup.deadline = if nodes.is_empty() { self.reactor.now() } else { self.reactor.now() + TIMEOUT };
-        self.lookups.last_number += 1;
-        let question = FIRST_NUMBER + self.lookups.last_number;
-        for (id, node) in lookup.open.iter().flat_map(|id| nodes.iter().map(move |node| (id, *node))) {
-            let search = Some(JobSearch { text: id.text().to_vec().into(), ..JobSearch::default() });
-            self.query(Request::AskPiece(Box::new(AskPiece { node, question, cursor: 0, search })));
-        }
-        self.lookups.rounds.insert(question, lookup);
-    }
-
-    /// Goes on with the commands whose round is over.
-    pub(in crate::net) fn continue_lookups(&mut self) {
-        if self.lookups.rounds.is_empty() {
-            return;
-        }
-        let now = self.reactor.now();
-        let over: Vec<_> = self.lookups.rounds.extract_if(.., |_, lookup| lookup.deadline <= now).collect();
-        for (_, lookup) in over {
-            let still_waits = self.connections.get(lookup.slot).is_some_and(|client| {
-                client.id == lookup.client && client.blocked && client.closing == Closing::No
-            });
-            match still_waits {
-                true if lookup.unasked.is_empty() => self.run_after_lookup(lookup),
-                true => self.ask_for_queues(lookup),
-                false => {}
-            }
-        }
-    }
-
-    fn run_after_lookup(&mut self, lookup: Lookup) {
-        let Lookup { slot, spec, mut words, waiting, found, .. } = lookup;
-        self.connections.acting(slot).blocked = false;
-        self.lookups.found = found;
-        let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
-        self.run_judged(slot, spec, Args::new(&spans, &[], &mut words), waiting);
-        for (id, queue) in std::mem::take(&mut self.lookups.found) {
-            self.engine.set_queue_of_outcome(id, &queue);
-        }
-        let client = self.connections.acting(slot);
-        if !client.blocked {
-            client.end_skip();
-            self.connections.mark_resume(slot);
-        }
+    /// Whether all of its jobs were asked for.
+    pub(in crate::net) fn is_complete(&self) -> bool {
+        self.unasked.is_empty()
     }
 }

@@ -1,4 +1,9 @@
-//! Users, permissions and certificates.
+//! Who may do what: users, permissions, logins, the audit log and certificates.
+//!
+//! * `login.rs`: AUTH and HELLO;
+//! * `permissions.rs`, `filter.rs` and `lookups.rs`: the requests and replies of restricted users;
+//! * `users.rs` and `acl.rs`: where users come from, and the ACL command;
+//! * `secrets.rs`, `certificates/` and `audit.rs`: the files of the operator.
 
 mod acl;
 mod audit;
@@ -9,6 +14,94 @@ mod lookups;
 mod permissions;
 pub(super) mod secrets;
 mod users;
-pub(in crate::net) use certificates::Certificates;
-pub(in crate::net) use lookups::Lookups;
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::fs::File;
+use std::rc::Rc;
+
+use super::connections::Connections;
+use super::log_limit::LogLimit;
+use super::socket::tls::Acceptor;
+use crate::acl::Users;
+use crate::command::internal::CommandTable;
+use crate::config::Configuration;
+use crate::engine::ClientId;
+use crate::types::UnixMillis;
+pub(in crate::net) use acl::AclChange;
+use certificates::Certificates;
+pub(in crate::net) use certificates::HttpTls;
+pub(in crate::net) use lookups::Lookup;
+use lookups::Lookups;
+pub(in crate::net) use lookups::ReadyCommand;
+pub(in crate::net) use permissions::Authorized;
+pub(in crate::net) use permissions::Denial;
 pub(in crate::net) use permissions::Standing;
+
+/// The owner of the users and of everything that checks them.
+pub(in crate::net) struct Security {
+    /// The commands by the names that `rename-command` has left them.
+    commands: CommandTable,
+    users: Users,
+    /// Which of the engine's versions of the users these are.
+    users_version: u64,
+    /// Whether there is a password or a user, so that permissions are checked at all.
+    checks_permissions: bool,
+    /// Whether a connection that has not logged in is the default user.
+    is_open: bool,
+    /// Failed logins that are not answered yet. All wait equally long, so the first is due first.
+    refusals: VecDeque<(UnixMillis, ClientId, Cow<'static, [u8]>)>,
+    lookups: Lookups,
+    /// Where `audit-log` goes.
+    audit: Option<File>,
+    certificates: Certificates,
+    log: LogLimit,
+}
+
+impl Security {
+    /// [`Security::adopt_users`] must follow before a client is served.
+    pub(in crate::net) fn new(commands: CommandTable, acceptor: Option<Rc<Acceptor>>) -> Security {
+        Security {
+            commands,
+            users: Users::default(),
+            users_version: 0,
+            checks_permissions: true,
+            is_open: false,
+            refusals: VecDeque::new(),
+            lookups: Lookups::default(),
+            audit: None,
+            certificates: Certificates::new(acceptor),
+            log: LogLimit::default(),
+        }
+    }
+
+    /// Follows a change of the users or of `requirepass`.
+    pub(in crate::net) fn configure(&mut self, config: &Configuration, connections: &mut Connections) {
+        let password = config.requirepass.bytes();
+        self.checks_permissions = self.users.are_told() || password.is_some();
+        self.is_open = self.users.is_open(password);
+        connections.set_demands_login(self.checks_permissions && !self.is_open);
+    }
+
+    #[inline]
+    pub(in crate::net) fn commands(&self) -> &CommandTable {
+        &self.commands
+    }
+
+    pub(in crate::net) fn users(&self) -> &Users {
+        &self.users
+    }
+
+    /// Whether clients can run commands without logging in.
+    pub(in crate::net) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
+        let refusal = self.refusals.front().map(|(at, ..)| *at);
+        [refusal, self.lookups.next_deadline(), self.next_certificate_check(config)]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}

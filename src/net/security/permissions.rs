@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use super::filter;
+use super::{Security, filter};
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
-use crate::command::internal::{CommandError, CommandSpec, refusal_text};
-use crate::engine::internal::{Refusal, Reply, Request};
-use crate::engine::{PolicyField, TopicRequest};
-use crate::net::connections::Closing;
-use crate::net::server::{Server, Waiting, without_waiting};
+use crate::command::internal::{CommandError, CommandSpec, Runs, refusal_text};
+use crate::config::Configuration;
+use crate::engine::internal::{Engine, Reply, Request};
+use crate::engine::{ClientId, PolicyField, TopicRequest};
+use crate::net::connections::{Client, Connections};
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
-use crate::types::{Args, JobId, Span};
+use crate::types::{Args, JobId, Span, UnixMillis};
 
 const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
 
@@ -27,96 +27,118 @@ pub(in crate::net) enum Standing {
     Restricted,
 }
 
-impl Server {
+/// A request that its user may make.
+pub(in crate::net) struct Authorized<'a> {
+    pub(in crate::net) request: Request<'a>,
+    /// If it lists rows of all queues: the right that a row needs, for [`Security::filter_reply`].
+    pub(in crate::net) listing: Option<Right>,
+}
+
+/// Why a request does not reach the engine.
+pub(in crate::net) enum Denial {
+    /// The error that answers it.
+    Error(Vec<u8>),
+    /// It has a fencing token for a job that no node has. The engine would forward it unchecked.
+    UnknownJob(JobId),
+}
+
+impl From<Vec<u8>> for Denial {
+    fn from(text: Vec<u8>) -> Denial {
+        Denial::Error(text)
+    }
+}
+
+impl Security {
     /// Who is at the other end, if that is known: a user that has logged in, or the default user if it has no password.
-    pub(in crate::net) fn user_of(&self, slot: u32) -> Option<&Arc<User>> {
-        let known = self.connections.get(slot).and_then(|client| client.about.user.as_ref());
-        let open = || self.users.is_open(self.config.requirepass.bytes()).then(|| self.users.default_user());
-        known.or_else(open)
+    pub(super) fn user_of<'a>(&'a self, client: &'a Client) -> Option<&'a Arc<User>> {
+        client.user().or_else(|| self.is_open.then(|| self.users.default_user()))
     }
 
     /// Judges a command, as far as its name and its words tell.
     #[cold]
     #[inline(never)]
-    pub(in crate::net) fn check_rights(
+    pub(in crate::net) fn check_command(
         &mut self,
-        slot: u32,
+        client: &mut Client,
         spec: &'static CommandSpec,
         args: &Args<'_>,
+        now: UnixMillis,
     ) -> Result<Standing, CommandError> {
-        let Some(user) = self.user_of(slot).map(Arc::clone) else { return Err(CommandError::NoAuth) };
+        let Some(user) = self.user_of(client).map(Arc::clone) else { return Err(CommandError::NoAuth) };
         if user.is_unrestricted() {
             // A connection that has proved nothing is judged anew when the default user changes.
-            self.connections.acting(slot).authenticated = true;
+            client.set_unrestricted();
             return Ok(Standing::Unrestricted);
         }
         let may = user.may_send(spec, args);
-        may.map(|()| Standing::Restricted).map_err(|denied| self.deny_request(slot, &user, denied))
+        may.map(|()| Standing::Restricted).map_err(|denied| self.deny_request(client, &user, denied, now))
     }
 
-    /// Whether the requests of a client are checked against its user's queues.
-    pub(in crate::net) fn is_restricted(&mut self, slot: u32) -> bool {
-        self.telemetry.needs_password && !self.connections.acting(slot).authenticated
+    /// Whether the commands of a client are checked. This is all that an unrestricted client pays.
+    #[inline]
+    pub(in crate::net) fn is_restricted(&self, client: &Client) -> bool {
+        self.checks_permissions && !client.is_unrestricted()
     }
 
-    /// Hands a request to the engine if it asks for no more than the user's queues.
-    #[cold]
-    #[inline(never)]
-    pub(in crate::net) fn ask_within_limits(&mut self, slot: u32, request: Request<'_>, waiting: Waiting) {
-        let is_restricted = self.is_restricted(slot);
-        let mut room = Vec::new();
-        let request =
-            match if is_restricted { self.within_limits(slot, request, &mut room) } else { Ok(request) } {
-                Ok(request) => request,
-                Err(text) => return self.refuse(slot, &text),
-            };
-        self.listing = filter::listing(&request).filter(|_| is_restricted);
-        self.ask_engine(slot, if waiting == Waiting::Forbidden { without_waiting(request) } else { request });
-        self.listing = None;
-    }
-
-    /// What the engine may hear of a request, or the error that answers it.
-    fn within_limits<'a>(
+    /// Checks a request against the queues of its user, and returns what the engine may hear of it.
+    pub(in crate::net) fn authorize<'a>(
         &mut self,
-        slot: u32,
+        client: &Client,
         mut request: Request<'a>,
         room: &'a mut Vec<Span>,
-    ) -> Result<Request<'a>, Vec<u8>> {
-        let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
+        engine: &Engine,
+        now: UnixMillis,
+    ) -> Result<Authorized<'a>, Denial> {
+        if !self.is_restricted(client) {
+            return Ok(Authorized { request, listing: None });
+        }
+        let listing = filter::listing(&request);
+        let user =
+            self.user_of(client).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
         // A denial would tell that the job exists.
         acl::internal::needs(&request, &mut |need| {
             if let Need::Job(id, _) = need
-                && self.engine.queue_of(&id).is_none()
-                && self.judge_need(&user, &request, need).is_err()
+                && engine.queue_of(&id).is_none()
+                && self.judge_need(&user, &request, need, engine).is_err()
             {
                 self.lookups.forget(&id);
             }
         });
-        self.authorize(slot, &request)?;
+        self.check_request(client, &request, engine, now)?;
         if user.has_all_queues() {
-            return Ok(request);
+            return Ok(Authorized { request, listing });
         }
         let is_own = |name: &[u8]| user.may(Need::Queue(name, Right::Both), |_| None).is_ok();
-        if !self.engine.policies().is_within_share(&request, is_own) {
-            return Err(SHARE_IS_FULL.into());
+        if !engine.policies().is_within_share(&request, is_own) {
+            return Err(Denial::Error(SHARE_IS_FULL.into()));
         }
         if let Request::Show { id, .. } = &mut request {
             // A trace that does not tell its queue may be anybody's.
-            *id = id.filter(|id| user.may_read(self.engine.queue_of(id).unwrap_or(b"*")));
+            *id = id.filter(|id| user.may_read(engine.queue_of(id).unwrap_or(b"*")));
         }
         if let Request::Fenced(fenced, _) = &request
-            && self.lookups.queue_of(&fenced.id, &self.engine).is_none()
+            && self.lookups.queue_of(&fenced.id, engine).is_none()
         {
-            return Err(refusal_text(self.refusal_of_token(fenced.id)).into_owned());
+            return Err(Denial::UnknownJob(fenced.id));
         }
-        let is_unknown = |id: &JobId| self.lookups.queue_of(id, &self.engine).is_none();
-        filter::without_unknown_jobs(request, is_unknown, room).map_err(|why| refusal_text(why).into_owned())
+        let is_unknown = |id: &JobId| self.lookups.queue_of(id, engine).is_none();
+        let request = filter::without_unknown_jobs(request, is_unknown, room)
+            .map_err(|why| refusal_text(why).into_owned())?;
+        Ok(Authorized { request, listing })
     }
 
     /// Whether the user of a client may make a request. A denial is logged.
-    pub(in crate::net) fn authorize(&mut self, slot: u32, request: &Request<'_>) -> Result<(), Vec<u8>> {
-        let user = self.user_of(slot).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
-        self.judge(&user, request).map_err(|why| self.deny_request(slot, &user, why).text().to_vec())?;
+    fn check_request(
+        &mut self,
+        client: &Client,
+        request: &Request<'_>,
+        engine: &Engine,
+        now: UnixMillis,
+    ) -> Result<(), Vec<u8>> {
+        let user =
+            self.user_of(client).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
+        self.judge(&user, request, engine)
+            .map_err(|why| self.deny_request(client, &user, why, now).text().to_vec())?;
         let mut has_long_name = false;
         acl::internal::needs(request, &mut |need| {
             has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
@@ -129,16 +151,8 @@ impl Server {
         }
     }
 
-    /// Why a command with a token fails for a job that no node has. The engine would forward the command unchecked.
-    fn refusal_of_token(&mut self, id: JobId) -> Refusal {
-        match self.query(Request::Working { id: Some(id), lease: None, progress: None }) {
-            Some(Reply::Refused(Refusal::Cancelled)) => Refusal::Cancelled,
-            _ => Refusal::Stale,
-        }
-    }
-
     /// Whether a user has all that a request needs.
-    pub(in crate::net) fn judge(&self, user: &User, request: &Request<'_>) -> Result<(), Denied> {
+    pub(super) fn judge(&self, user: &User, request: &Request<'_>, engine: &Engine) -> Result<(), Denied> {
         if let Request::AddUnique(_) = request {
             // ACKJOB … THEN makes this request too.
             user.may_run_named("addjob")?;
@@ -146,19 +160,25 @@ impl Server {
         let mut outcome = Ok(());
         acl::internal::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
-                outcome = self.judge_need(user, request, need);
+                outcome = self.judge_need(user, request, need, engine);
             }
         });
         outcome?;
         let Request::Cron(cron) = request else { return Ok(()) };
         let present = acl::schedule_of(cron)
-            .and_then(|(name, right)| Some((self.engine.policies().queue_of_schedule(name)?, right)));
+            .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)));
         present.map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None))
     }
 
-    fn judge_need(&self, user: &User, request: &Request<'_>, need: Need<'_>) -> Result<(), Denied> {
-        let queue_of = |id: &JobId| self.lookups.queue_of(id, &self.engine).map(Into::into);
-        user.may(need, queue_of).or_else(|denied| self.reconsider(user, request, need, denied))
+    fn judge_need(
+        &self,
+        user: &User,
+        request: &Request<'_>,
+        need: Need<'_>,
+        engine: &Engine,
+    ) -> Result<(), Denied> {
+        let queue_of = |id: &JobId| self.lookups.queue_of(id, engine).map(Into::into);
+        user.may(need, queue_of).or_else(|denied| self.reconsider(user, request, need, denied, engine))
     }
 
     /// Grants a need that was denied if the state of the node shows that a smaller right is enough.
@@ -168,18 +188,19 @@ impl Server {
         request: &Request<'_>,
         need: Need<'_>,
         denied: Denied,
+        engine: &Engine,
     ) -> Result<(), Denied> {
         let may_write = |queue: &[u8]| user.may(Need::Queue(queue, Right::Write), |_| None).is_ok();
         let is_enough = match (request, need) {
             // Committing a prepared job completes adding it.
             // Without a replica, ENQUEUE can do nothing else.
             (Request::Enqueue { .. }, Need::Job(id, _)) => {
-                self.lookups.queue_of(&id, &self.engine).is_some_and(may_write)
-                    && self.engine.job(&id).is_none_or(|job| job.extras.get(PREPARED).is_some())
+                self.lookups.queue_of(&id, engine).is_some_and(may_write)
+                    && engine.job(&id).is_none_or(|job| job.extras.get(PREPARED).is_some())
             }
             // Dead letters go back to the queues that send theirs to this one.
             (Request::Move { from, .. }, Need::AllQueues) => {
-                let mut senders = self.engine.stored().rows().filter(|row| {
+                let mut senders = engine.stored().rows().filter(|row| {
                     *row.field == *PolicyField::DeadQueue.name().as_bytes() && row.value == Some(from)
                 });
                 from.strip_suffix(b".dead").is_none_or(may_write) && senders.all(|row| may_write(&row.queue))
@@ -189,56 +210,97 @@ impl Server {
         if is_enough { Ok(()) } else { Err(denied) }
     }
 
-    fn deny_request(&mut self, slot: u32, user: &User, denied: Denied) -> CommandError {
+    fn deny_request(
+        &mut self,
+        client: &Client,
+        user: &User,
+        denied: Denied,
+        now: UnixMillis,
+    ) -> CommandError {
         let (reason, object) = match &denied {
             Denied::Command(name) => ("command", name.as_bytes().to_vec()),
             Denied::Queue(name) => ("key", name.clone()),
             Denied::AllQueues | Denied::Operator => ("key", b"*".to_vec()),
         };
-        self.log_denial(slot, reason, object, user.name().to_vec());
+        self.log_denial(client, reason, object, user.name().to_vec(), now);
         CommandError::NoPermission(denied.text(user))
     }
 
-    pub(in crate::net) fn log_denial(
+    pub(super) fn log_denial(
         &mut self,
-        slot: u32,
+        client: &Client,
         reason: &'static str,
         object: Vec<u8>,
         username: Vec<u8>,
+        now: UnixMillis,
     ) {
-        let peer = self.connections.acting(slot).about.peer.clone();
-        self.users.log(LogEntry { count: 1, reason, object, username, peer, at: self.reactor.now() });
+        let peer = client.peer().to_owned();
+        self.users.log(LogEntry { count: 1, reason, object, username, peer, at: now });
     }
 
     /// Users or the password have changed: all connections are judged anew. Those of users that are gone end. So do those
-    /// that have lost a right while they wait, watch or hold commands that were judged by the old rights.
-    pub(in crate::net) fn rights_changed(&mut self, earlier_default: &Arc<User>) {
-        self.telemetry.has_users = self.users.are_told();
-        self.telemetry.configure(&self.config);
-        self.configure_http();
-        let anybody = self
-            .users
-            .is_open(self.config.requirepass.bytes())
-            .then(|| Arc::clone(self.users.default_user()));
-        for slot in self.connections.slots() {
-            let client = self.connections.acting(slot);
-            let earlier = client.about.user.clone();
+    /// that have lost a right while they wait, watch or hold commands that were judged by the old rights. Returns the
+    /// requests that they withdraw.
+    #[must_use]
+    pub(in crate::net) fn recheck_connections(
+        &mut self,
+        earlier_default: &Arc<User>,
+        config: &Configuration,
+        connections: &mut Connections,
+    ) -> Vec<ClientId> {
+        self.configure(config, connections);
+        let anybody = self.is_open.then(|| Arc::clone(self.users.default_user()));
+        let mut withdrawn = Vec::new();
+        for slot in connections.slots() {
+            let client = connections.acting(slot);
+            let earlier = client.user().cloned();
             let now = earlier.as_ref().map_or(anybody.as_ref(), |user| self.users.get(user.name()));
             let has_lost =
                 now.is_none_or(|now| !now.has_kept_rights_of(earlier.as_ref().unwrap_or(earlier_default)));
-            let holds_commands = client.about.transaction.is_some() || !client.about.executing.is_empty();
-            let is_midway = client.blocked || client.is_monitor || holds_commands;
+            let is_midway = client.relies_on_earlier_checks();
             let is_outdated = |earlier| now.is_some_and(|now| !Arc::ptr_eq(now, earlier));
             let is_gone = earlier.as_ref().is_some_and(|earlier| {
-                now.is_none() || client.about.is_login_provisional && is_outdated(earlier)
+                now.is_none() || client.is_login_provisional() && is_outdated(earlier)
             });
-            client.about.user = earlier.and(now.cloned());
-            client.authenticated = client.about.user.as_ref().is_some_and(|user| user.is_unrestricted());
+            client.set_user(earlier.and(now.cloned()));
             if is_gone || (has_lost && is_midway) {
-                self.connections.monitors.retain(|monitor| *monitor != slot);
-                self.withdraw(slot);
-                self.connections.close(slot, Closing::AfterReply);
+                withdrawn.extend(connections.revoke(slot));
             }
+        }
+        withdrawn
+    }
+
+    /// Checks a restricted user's rights to the queues and jobs of a command, without running it. A command with invalid
+    /// arguments passes, and fails when it runs.
+    pub(in crate::net) fn authorize_queued<'a>(
+        &mut self,
+        client: &Client,
+        spec: &CommandSpec,
+        words: impl Iterator<Item = &'a [u8]>,
+        engine: &Engine,
+        now: UnixMillis,
+    ) -> Result<(), Vec<u8>> {
+        let Runs::InEngine(parse) = spec.runs else { return Ok(()) };
+        // Parsing takes the body out of the arguments, so it gets a copy.
+        let mut words: Vec<Vec<u8>> = words.map(<[u8]>::to_vec).collect();
+        let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+        parse(Args::new(&spans, &[], &mut words))
+            .map_or(Ok(()), |request| self.check_request(client, &request, engine, now))
+    }
+
+    /// A reply with only what the user may see; `None` if it may see all of it.
+    #[cold]
+    pub(in crate::net) fn filter_reply(
+        &self,
+        reply: &Reply,
+        user: Option<&Arc<User>>,
+        listing: Option<Right>,
+        engine: &Engine,
+    ) -> Option<Reply> {
+        let user = user.unwrap_or(self.users.default_user());
+        match (reply, listing) {
+            (Reply::Words(rows), Some(right)) => Some(filter::narrowed_rows(rows, user, right)),
+            _ => filter::narrowed(reply, user, engine),
         }
     }
 }

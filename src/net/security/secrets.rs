@@ -4,13 +4,11 @@
 //! writes neither of the two.
 
 use std::os::unix::ffi::OsStrExt as _;
-use std::sync::Arc;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::config::{Configuration, Setting, SettingSet};
 use crate::net::process::os_text;
-use crate::net::server::Server;
 use crate::types::text::{self, TextError};
 
 /// The secrets, the variables that may hold them, and what they must be like.
@@ -55,7 +53,8 @@ fn set(config: &mut Configuration, parameter: Setting, value: &[u8]) -> bool {
     !value.is_empty() && config.set(parameter.name().as_bytes(), value).is_ok()
 }
 
-fn read_password(config: &mut Configuration) -> Result<(), String> {
+/// Takes the password of `requirepass-file`, if that is set.
+pub(in crate::net) fn read_password(config: &mut Configuration) -> Result<(), String> {
     let Some(path) = config.requirepass_file.as_ref().map(|path| config.path_of(path)) else { return Ok(()) };
     let why = match std::fs::read(&path).and_then(|bytes| Ok(password_in(&bytes)?)) {
         Ok(password) if set(config, Setting::RequirePass, &password) => {
@@ -124,38 +123,4 @@ fn forbid_core_dumps() {
     }
     // Linux ignores the limit if a program collects the dumps. This leaves all memory out of them; other systems lack the file.
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
-}
-
-impl Server {
-    /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
-    pub(in crate::net) fn read_files_again(&mut self) {
-        match self.telemetry.log.reopen() {
-            Ok(()) => tracing::info!("log file opened again"),
-            Err(error) => tracing::error!(%error, "cannot open the log file again"),
-        }
-        if let Err(error) = self.open_audit_log() {
-            tracing::error!(%error, "the audit log cannot be opened again");
-        }
-        if let Err(error) = self.read_password_again() {
-            tracing::error!(%error, "the password stays as it was");
-        }
-        if let Err(error) = self.seal_links(&self.config.clone()) {
-            tracing::error!(%error, "the secret of the cluster stays as it was");
-        }
-        match self.load_certificates(&self.config.clone()) {
-            Ok(()) => {}
-            Err(error) => {
-                tracing::error!(%error, "encrypted connections keep the certificates that they had")
-            }
-        }
-    }
-
-    fn read_password_again(&mut self) -> Result<(), String> {
-        let earlier = self.config.requirepass.clone();
-        read_password(&mut self.config)?;
-        if self.config.requirepass != earlier {
-            self.rights_changed(&Arc::clone(self.users.default_user()));
-        }
-        Ok(())
-    }
 }

@@ -2,12 +2,14 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::config::{Configuration, SetError, Setting, SettingSet};
-use crate::engine::Persistence;
 use crate::engine::internal::{Control, Input, Request};
+use crate::engine::{Persistence, UsersChange};
 use crate::net::connections::client_budget;
 use crate::net::process::{self, os_text};
+use crate::net::security::AclChange;
 use crate::net::server::Server;
 use crate::net::storage::{AofError, Purpose};
 use crate::net::{durable, secrets};
@@ -34,28 +36,31 @@ impl Server {
             (b"get", 3..) => {
                 let pairs = self.config.get_all(args.iter().skip(2)).into_iter();
                 let pairs = pairs.map(|(name, value)| (Value::bulk(name), Value::Bulk(value))).collect();
-                self.reply(slot, Value::Map(pairs));
+                self.connections.reply(slot, Value::Map(pairs));
             }
             (b"set", 4..) if args.len().is_multiple_of(2) => {
                 let words: Vec<&[u8]> = args.iter().skip(2).collect();
                 match self.config_set(words.as_chunks().0) {
-                    Ok(()) => self.reply_ok(slot),
-                    Err(error) => self.refuse(slot, format!("ERR {error}").as_bytes()),
+                    Ok(()) => self.connections.reply_ok(slot),
+                    Err(error) => self.connections.refuse(slot, format!("ERR {error}").as_bytes()),
                 }
             }
             (b"resetstat", 2) => {
                 self.telemetry.reset_stats();
                 self.peers.traffic.reset();
-                self.reply_ok(slot);
+                self.connections.reply_ok(slot);
             }
             (b"rewrite", 2) => match self.config_rewrite() {
-                Ok(()) => self.reply_ok(slot),
-                Err(text) => self.refuse(slot, format!("ERR {text}").as_bytes()),
+                Ok(()) => self.connections.reply_ok(slot),
+                Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
             },
             (b"get" | b"set" | b"resetstat" | b"rewrite", _) => {
-                self.refuse(slot, &[b"ERR Wrong number of arguments for CONFIG ", args.at(1)].concat());
+                self.connections
+                    .refuse(slot, &[b"ERR Wrong number of arguments for CONFIG ", args.at(1)].concat());
             }
-            _ => self.refuse(slot, b"ERR CONFIG subcommand must be one of GET, SET, RESETSTAT, REWRITE"),
+            _ => self
+                .connections
+                .refuse(slot, b"ERR CONFIG subcommand must be one of GET, SET, RESETSTAT, REWRITE"),
         }
     }
 
@@ -87,14 +92,15 @@ impl Server {
         self.config = changed;
         self.telemetry.changed.insert(parameter);
         self.telemetry.configure(&self.config);
+        self.security.configure(&self.config, &mut self.connections);
         self.guard.budget = client_budget(&self.config);
         self.effects.set_reply_limit(self.guard.budget);
         if parameter == Setting::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }
         self.configure_http();
-        if parameter == Setting::RequirePass && self.telemetry.has_users {
-            self.rights_changed(&self.users.default_user().clone());
+        if parameter == Setting::RequirePass && self.security.users().are_told() {
+            self.password_changed();
         }
         self.storage.change_sync_policy(&self.config);
         if tell_engine {
@@ -223,6 +229,109 @@ impl Server {
         while self.storage.is_loading() {
             self.continue_loading()?;
         }
+        Ok(())
+    }
+
+    /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
+    pub(in crate::net) fn read_files_again(&mut self) {
+        match self.telemetry.log.reopen() {
+            Ok(()) => tracing::info!("log file opened again"),
+            Err(error) => tracing::error!(%error, "cannot open the log file again"),
+        }
+        if let Err(error) = self.security.open_audit_log(&self.config) {
+            tracing::error!(%error, "the audit log cannot be opened again");
+        }
+        if let Err(error) = self.read_password_again() {
+            tracing::error!(%error, "the password stays as it was");
+        }
+        if let Err(error) = self.seal_links(&self.config.clone()) {
+            tracing::error!(%error, "the secret of the cluster stays as it was");
+        }
+        match self.load_certificates(&self.config.clone()) {
+            Ok(()) => {}
+            Err(error) => {
+                tracing::error!(%error, "encrypted connections keep the certificates that they had")
+            }
+        }
+    }
+
+    fn read_password_again(&mut self) -> Result<(), String> {
+        let earlier = self.config.requirepass.clone();
+        secrets::read_password(&mut self.config)?;
+        if self.config.requirepass != earlier {
+            self.password_changed();
+        }
+        Ok(())
+    }
+
+    pub(in crate::net) fn acl_command(&mut self, slot: u32, args: &Args<'_>) {
+        let change = self.security.acl_command(slot, args, &mut self.connections, &self.engine, &self.config);
+        if let Some(AclChange { change, reply, user }) = change {
+            match self.submit_users(change) {
+                Ok(()) => {
+                    self.connections.reply(slot, reply);
+                    if let Some(user) = user {
+                        tracing::info!(user = %String::from_utf8_lossy(&user), "a user was changed");
+                    }
+                }
+                Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
+            }
+        }
+        self.storage.await_nodes_sync(slot);
+    }
+
+    /// Changes the users in the engine, and takes them from there as after a change on another node.
+    fn submit_users(&mut self, change: UsersChange) -> Result<(), String> {
+        if !self.engine.stored().has_room_for_users(&change.set) {
+            return Err("There is no room for more users, whose rules may take 4 MB in all".to_owned());
+        }
+        let changes = !change.set.is_empty() || !change.removed.is_empty();
+        if changes && !self.engine.is_alone() && !self.peers.is_closed() {
+            tracing::warn!(
+                "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
+            );
+        }
+        self.step(Input::Control(Control::Users(Box::new(change))));
+        if self.security.has_stale_users(&self.engine) {
+            self.adopt_users();
+        }
+        match self.storage.is_nodes_file_behind() {
+            true => Err("The change holds, but the node table cannot be saved; the log says why".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    pub(in crate::net) fn adopt_users(&mut self) {
+        let withdrawn = self.security.adopt_users(&mut self.engine, &self.config, &mut self.connections);
+        self.configure_http();
+        self.cancel(withdrawn);
+    }
+
+    fn password_changed(&mut self) {
+        let default = Arc::clone(self.security.users().default_user());
+        let withdrawn = self.security.recheck_connections(&default, &self.config, &mut self.connections);
+        self.configure_http();
+        self.cancel(withdrawn);
+    }
+
+    /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
+    fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
+        self.security.load_certificates(config, &mut self.peers, self.reactor.registry())?;
+        self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
+        Ok(())
+    }
+
+    /// Reads the files with secrets, certificates and users at the start.
+    pub(in crate::net) fn read_files(&mut self) -> Result<(), String> {
+        self.seal_links(&self.config.clone())?;
+        self.load_certificates(&self.config.clone())?;
+        self.security.open_audit_log(&self.config)?;
+        self.adopt_users();
+        if self.config.aclfile.is_some() {
+            self.submit_users(self.security.edits_of_aclfile(&self.engine, &self.config)?)?;
+        }
+        self.security.warn_of_earlier_categories();
         Ok(())
     }
 }

@@ -8,7 +8,6 @@ mod admin;
 mod requests;
 mod step;
 
-use std::fs::File;
 use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -21,13 +20,12 @@ use super::http::Mailbox;
 use super::peers::{self, BusListener, Peers, Resolver};
 use super::reactor::tokens::Source;
 use super::reactor::{Ending, Reactor, Signal};
-use super::security::{Certificates, Lookups};
+use super::security::Security;
 use super::socket::listener::Listener;
 use super::socket::tls::Acceptor;
 use super::storage::{Aof, AofError, Storage};
 use super::telemetry::Telemetry;
 use super::tokens;
-use crate::acl::{Right, Users};
 use crate::command::internal::CommandTable;
 use crate::config::Configuration;
 use crate::engine::internal::{Control, Effects, Engine, Input};
@@ -35,6 +33,7 @@ use crate::types::{Millis, UnixMillis};
 
 pub(in crate::net) use requests::Waiting;
 pub(in crate::net) use requests::without_waiting;
+pub(in crate::net) use step::Requester;
 
 /// Everything that runs on the loop's thread.
 pub(crate) struct Server {
@@ -47,23 +46,16 @@ pub(crate) struct Server {
     pub(in crate::net) connections: Connections,
     pub(in crate::net) peers: Peers,
     pub(in crate::net) config: Configuration,
-    pub(in crate::net) commands: CommandTable,
+
     pub(in crate::net) storage: Storage,
     pub(in crate::net) telemetry: Telemetry,
 
     pub(in crate::net) http: Option<Mailbox>,
     pub(in crate::net) guard: Guard,
-    pub(in crate::net) users: Users,
-    /// Which of the engine's versions of the users these are.
-    pub(in crate::net) users_version: u64,
-    /// Set while the engine answers a list for a user with limited rights; see [`filter::listing`].
-    pub(in crate::net) listing: Option<Right>,
-    pub(in crate::net) lookups: Lookups,
-    /// Where `audit-log` goes.
-    pub(in crate::net) audit: Option<File>,
+    pub(in crate::net) security: Security,
     /// What encrypted connections share, if they are served.
     pub(in crate::net) tls: Option<Rc<Acceptor>>,
-    pub(in crate::net) certificates: Certificates,
+
     /// Whether other nodes can connect.
     pub(in crate::net) hears_peers: bool,
     /// Read buffer that all connections share: an idle connection holds none.
@@ -131,18 +123,14 @@ impl Server {
             effects: Effects::new().with_reply_limit(client_budget(&parts.config)),
             connections: Connections::default(),
             peers: bus,
-            commands: parts.commands,
+
             storage: parts.storage,
             telemetry: parts.operator,
             http: parts.http,
             guard: Guard::new(&parts.config),
-            users: Users::default(),
-            users_version: 0,
-            listing: None,
-            lookups: Lookups::default(),
-            audit: None,
+            security: Security::new(parts.commands, parts.tls.clone()),
             tls: parts.tls,
-            certificates: Certificates::default(),
+
             config: parts.config,
             hears_peers,
             scratch: vec![0; READ_BUFFER].into_boxed_slice(),
@@ -195,11 +183,13 @@ impl Server {
         }
         self.continue_lookups();
         self.look_for_seeds();
-        self.watch_certificates();
+        if self.security.watch_certificates(&self.config, &mut self.peers, &self.reactor) {
+            self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
+        }
         self.storage.maintain_nodes_file(&self.engine, self.reactor.now());
         self.end_pause();
         self.follow_barrier();
-        self.answer_guessers();
+        self.security.answer_failed_logins(&mut self.connections);
         self.housekeeping();
         self.storage.continue_rewrite(&self.engine);
         self.run_http_calls();
@@ -231,9 +221,7 @@ impl Server {
             self.peers.next_deadline(),
             self.resolver.as_ref().and_then(Resolver::next_deadline),
             self.storage.next_deadline(&self.engine),
-            self.guard.next_deadline(),
-            self.next_certificate_check(),
-            self.lookups.next_deadline(),
+            self.security.next_deadline(&self.config),
         ];
         let until = deadlines.into_iter().flatten().min().map(|next| self.reactor.time_until(next));
         [until, self.storage.time_to_rewrite(), self.slack.pause()].into_iter().flatten().min()
@@ -266,7 +254,7 @@ impl Server {
         for event in events {
             let Source::Client(slot) = tokens::source(event.token()) else { continue };
             let closed = event.is_read_closed() || event.is_write_closed() || event.is_error();
-            if closed && self.connections.get(slot).is_some_and(|client| client.blocked) {
+            if closed && self.connections.get(slot).is_some_and(|client| client.is_blocked()) {
                 self.close_now(slot);
             }
         }
@@ -446,7 +434,7 @@ impl Server {
         for slot in self.connections.slots() {
             let client = self.connections.acting(slot);
             let idle = limit.0 > 0 && self.reactor.now().since(client.last_interaction) > limit;
-            if idle && !client.blocked && !client.is_monitor {
+            if idle && !client.is_blocked() && !client.is_monitor {
                 tracing::debug!(peer = client.about.peer, "Closing idle client");
                 self.close_now(slot);
             } else if !client.output.is_empty() {

@@ -1,16 +1,17 @@
 //! From one request to its execution: who may run what, in the published order of checks.
 
 use super::Server;
+use super::step::Requester;
 use crate::admin::trace_line;
-use crate::command::internal::{CommandError, CommandSpec, Runs};
+use crate::command::internal::{CommandError, CommandSpec, Runs, refusal_text};
 use crate::command::{self, Flags};
-use crate::engine::internal::{Input, Request};
-use crate::engine::{ClientId, GetJob, Wait};
+use crate::engine::internal::{Input, Refusal, Reply, Request};
+use crate::engine::{GetJob, Wait};
 use crate::net::connections::ReplyMode;
-use crate::net::security::Standing;
+use crate::net::security::{Authorized, Denial, Lookup, ReadyCommand, Standing};
 use crate::net::telemetry::Timing;
-use crate::resp::{Value, write};
-use crate::types::Args;
+use crate::resp::Value;
+use crate::types::{Args, Span};
 
 /// Whether a command may wait before it answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +46,7 @@ impl Server {
             Err(NotAdmitted::Restricted(spec)) => self.execute_within_limits(slot, spec, args),
         }
         let client = self.connections.acting(slot);
-        if !client.blocked {
+        if !client.is_blocked() {
             client.end_skip();
         } else if client.last_command.is_some_and(CommandSpec::adds_a_job) && client.replies == ReplyMode::On
         {
@@ -60,12 +61,12 @@ impl Server {
         slot: u32,
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, NotAdmitted> {
-        let spec = command::internal::resolve(&self.commands, args)?;
+        let spec = command::internal::resolve(self.security.commands(), args)?;
         let client = self.connections.acting(slot);
-        if self.telemetry.needs_password
-            && !client.authenticated
+        if self.security.is_restricted(client)
             && !spec.is_allowed_without_auth()
-            && let Standing::Restricted = self.check_rights(slot, spec, args)?
+            && let Standing::Restricted =
+                self.security.check_command(client, spec, args, self.reactor.now())?
         {
             return Err(NotAdmitted::Restricted(spec));
         }
@@ -77,7 +78,15 @@ impl Server {
     #[inline(never)]
     fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
         let is_queued = self.connections.acting(slot).about.transaction.is_some();
-        if is_queued && let Err(text) = self.authorize_queued(slot, spec, args.iter()) {
+        if is_queued
+            && let Err(text) = self.security.authorize_queued(
+                self.connections.acting(slot),
+                spec,
+                args.iter(),
+                &self.engine,
+                self.reactor.now(),
+            )
+        {
             return self.reject(slot, &text);
         }
         match self.admit_now(slot, spec, &args) {
@@ -109,7 +118,7 @@ impl Server {
             Some(transaction) if !spec.flags.has(Flags::AT_ONCE) => {
                 transaction.keep(spec, args)?;
                 self.connections.count_held(slot);
-                self.connections.reply_value(slot, &Value::status("QUEUED"));
+                self.connections.reply(slot, Value::status("QUEUED"));
                 Ok(None)
             }
             _ => Ok(Some(spec)),
@@ -124,6 +133,9 @@ impl Server {
         args: Args<'_>,
         waiting: Waiting,
     ) {
+        if self.security.has_audit_log() {
+            self.security.audit(self.connections.acting(slot), spec, &args, self.reactor.clock().now_us());
+        }
         if !self.connections.monitors.is_empty() {
             self.show_monitors(slot, spec, &args);
         }
@@ -144,74 +156,87 @@ impl Server {
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         match spec.runs {
             Runs::InEngine(_) if waiting != Waiting::Allowed => {
-                if !self.begin_lookup(slot, spec, &args, waiting) {
-                    self.run_judged(slot, spec, args, waiting);
+                let (client, may_wait) = (self.connections.acting(slot), waiting != Waiting::Forbidden);
+                match self.security.begin_lookup(slot, client, spec, &args, may_wait, &self.engine) {
+                    Some(lookup) => self.look_up(lookup),
+                    None => self.run_checked(slot, spec, args, may_wait),
                 }
             }
             Runs::InEngine(parse) => match parse(args) {
-                Ok(request) => self.ask_engine(slot, request),
-                Err(error) => self.refuse(slot, &error.text()),
+                Ok(request) => self.ask_engine(Requester { slot, listing: None }, request),
+                Err(error) => self.connections.refuse(slot, &error.text()),
             },
             Runs::InShell(command) => self.run_in_shell(slot, command, args),
         }
     }
 
-    /// Runs a command of the engine within the rights of its user.
+    /// Runs a command of the engine within the permissions of its user.
     #[cold]
     #[inline(never)]
-    pub(in crate::net) fn run_judged(
-        &mut self,
-        slot: u32,
-        spec: &CommandSpec,
-        args: Args<'_>,
-        waiting: Waiting,
-    ) {
+    fn run_checked(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, may_wait: bool) {
         let Runs::InEngine(parse) = spec.runs else { unreachable!("the shell's commands name no jobs") };
-        match parse(args) {
-            Ok(request) => self.ask_within_limits(slot, request, waiting),
-            Err(error) => self.refuse(slot, &error.text()),
+        let request = match parse(args) {
+            Ok(request) => request,
+            Err(error) => return self.connections.refuse(slot, &error.text()),
+        };
+        let (client, mut room) = (self.connections.acting(slot), Vec::new());
+        match self.security.authorize(client, request, &mut room, &self.engine, self.reactor.now()) {
+            Ok(Authorized { request, listing }) => {
+                self.ask_engine(
+                    Requester { slot, listing },
+                    if may_wait { request } else { without_waiting(request) },
+                );
+            }
+            Err(Denial::Error(text)) => self.connections.refuse(slot, &text),
+            Err(Denial::UnknownJob(id)) => {
+                let refusal = match self.query(Request::Working { id: Some(id), lease: None, progress: None })
+                {
+                    Some(Reply::Refused(Refusal::Cancelled)) => Refusal::Cancelled,
+                    _ => Refusal::Stale,
+                };
+                self.connections.refuse(slot, &refusal_text(refusal));
+            }
+        }
+    }
+
+    /// Asks the other nodes for the queues of the jobs that a restricted user names.
+    fn look_up(&mut self, lookup: Lookup) {
+        for request in self.security.start_round(lookup, &self.engine, self.reactor.now()) {
+            self.query(request);
+        }
+    }
+
+    /// Goes on with the commands whose round of a lookup is over.
+    pub(super) fn continue_lookups(&mut self) {
+        for lookup in self.security.take_finished_rounds(self.reactor.now()) {
+            if !lookup.is_awaited(&self.connections) {
+                continue;
+            }
+            if !lookup.is_complete() {
+                self.look_up(lookup);
+                continue;
+            }
+            let ReadyCommand { slot, spec, mut words, may_wait } = self.security.apply_lookup(lookup);
+            self.connections.acting(slot).unblock();
+            let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+            self.run_checked(slot, spec, Args::new(&spans, &[], &mut words), may_wait);
+            self.security.end_lookup(&mut self.engine);
+            self.connections.resume_if_answered(slot);
         }
     }
 
     /// Hands a request to the engine; the client is blocked until the reply comes, most often in the same step.
-    pub(in crate::net) fn ask_engine(&mut self, slot: u32, request: Request<'_>) {
+    pub(in crate::net) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
+        let slot = requester.slot;
         if self.config.http_page {
             self.note_fetched_queues(slot, &request);
         }
-        let client = self.connections.acting(slot);
-        client.blocked = true;
-        let input = Input::Request { client: client.id, request };
-        self.step_for(Some(slot), input);
-    }
-
-    /// Takes back the request that the client waits for: nothing is handed to it any more.
-    pub(in crate::net) fn withdraw(&mut self, slot: u32) {
-        let asked: Vec<ClientId> = self.connections.acting(slot).asked().collect();
-        self.connections.acting(slot).blocked = false;
-        for client in asked {
-            self.step(Input::ClientGone { client });
-        }
-    }
-
-    /// Answers with an error; the text begins with its code.
-    pub(in crate::net) fn refuse(&mut self, slot: u32, text: &[u8]) {
-        let client = self.connections.acting(slot);
-        if client.replies == ReplyMode::On {
-            client.answer_in_order(|output| write::error(output.bytes_mut(), text));
-        }
-        self.connections.mark_dirty(slot);
-    }
-
-    pub(in crate::net) fn reply_ok(&mut self, slot: u32) {
-        self.connections.reply_value(slot, &Value::ok());
+        let client = self.connections.acting(slot).block();
+        self.step_for(Some(requester), Input::Request { client, request });
     }
 
     /// Shows the command to everybody who watches (MONITOR), before it runs.
     fn show_monitors(&mut self, slot: u32, spec: &CommandSpec, args: &Args<'_>) {
-        self.audit(slot, spec, args);
-        if self.audit.is_some() && self.connections.monitors.len() == 1 {
-            return;
-        }
         let client = self.connections.acting(slot);
         let peer = match client.about.peer.strip_suffix(":0") {
             Some(path) if client.stream.is_unix() => format!("unix:{path}"),

@@ -1,6 +1,7 @@
 //! Steps of the engine: performs their effects, and passes on what links and disks have to report.
 
 use super::Server;
+use crate::acl::Right;
 use crate::bus::internal::Durability;
 use crate::config::Setting;
 use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, Request, SpillInput};
@@ -11,6 +12,14 @@ use crate::net::reactor::tokens;
 use crate::net::security::filter;
 use crate::net::storage::AofError;
 
+/// The client whose request a step runs.
+#[derive(Clone, Copy)]
+pub(in crate::net) struct Requester {
+    pub(in crate::net) slot: u32,
+    /// What its reply is filtered by, if it lists the rows of all queues.
+    pub(in crate::net) listing: Option<Right>,
+}
+
 impl Server {
     /// Hands an input to the engine and performs the effects. No client's request is being run.
     pub(in crate::net) fn step(&mut self, input: Input<'_>) {
@@ -18,7 +27,7 @@ impl Server {
     }
 
     #[inline]
-    pub(in crate::net) fn step_for(&mut self, requester: Option<u32>, input: Input<'_>) {
+    pub(in crate::net) fn step_for(&mut self, requester: Option<Requester>, input: Input<'_>) {
         self.effects.clear();
         self.engine.step(self.reactor.now(), input, &mut self.effects);
         self.perform(requester);
@@ -34,19 +43,20 @@ impl Server {
     }
 
     /// Performs the effects of the last step, in order.
-    pub(in crate::net) fn perform(&mut self, requester: Option<u32>) {
+    pub(in crate::net) fn perform(&mut self, requester: Option<Requester>) {
         if self.effects.needs_reads() {
             self.storage.begin_reads(&mut self.effects);
         }
         let hold = self.storage.append(&self.effects);
-        let cause = Cause { requester, hold };
+        let cause = Cause { requester: requester.map(|requester| requester.slot), hold };
+        let listing = requester.and_then(|requester| requester.listing);
         let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
         let by = Carrier::new(&self.reactor, &self.config);
         for effect in self.effects.iter() {
             match (effect, &unsaved) {
                 // Nobody is told OK about a change that a restart would forget.
                 (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
-                    self.connections.reply_failure(*client, why, cause);
+                    self.connections.reply_failure(*client, why.as_bytes(), cause);
                 }
                 // Nor is another node told that tombstones are stored.
                 (Effect::Send { message: Outgoing::Other(message), .. }, _)
@@ -55,12 +65,12 @@ impl Server {
                             || !self.storage.try_sync_nodes_file(&self.engine, self.reactor.now())) => {}
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
                     self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
-                    self.lookups.take_answer(*question, piece, self.reactor.now());
+                    self.security.take_lookup_answer(*question, piece, self.reactor.now());
                 }
                 (Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) }, _) => {
                     self.connections.reply_failure(
                         *client,
-                        &self.storage.out_of_memory_text(&self.engine, &self.config),
+                        self.storage.out_of_memory_text(&self.engine, &self.config).as_bytes(),
                         cause,
                     );
                 }
@@ -73,21 +83,32 @@ impl Server {
                         cause,
                     );
                 }
-                (Effect::Reply { client, reply: Reply::Words(rows) }, _)
-                    if let Some(right) = self.listing =>
+                (Effect::Reply { client, reply }, _)
+                    if listing.is_some() || filter::may_tell_of_others(reply) =>
                 {
-                    let user = self.connections.user(*client).unwrap_or(self.users.default_user());
-                    let reply = filter::narrowed_rows(rows, user, right);
-                    self.connections.reply(*client, &reply, &self.effects, cause, self.config.client_port());
-                }
-                (Effect::Reply { client, reply }, _) if filter::may_tell_of_others(reply) => {
-                    let user = self.connections.user(*client).unwrap_or(self.users.default_user());
-                    let narrowed = filter::narrowed(reply, user, &self.engine);
+                    let narrowed = self.security.filter_reply(
+                        reply,
+                        self.connections.user(*client),
+                        listing,
+                        &self.engine,
+                    );
                     let reply = narrowed.as_ref().unwrap_or(reply);
-                    self.connections.reply(*client, reply, &self.effects, cause, self.config.client_port());
+                    self.connections.reply_from_engine(
+                        *client,
+                        reply,
+                        &self.effects,
+                        cause,
+                        self.config.client_port(),
+                    );
                 }
                 (Effect::Reply { client, reply }, _) => {
-                    self.connections.reply(*client, reply, &self.effects, cause, self.config.client_port());
+                    self.connections.reply_from_engine(
+                        *client,
+                        reply,
+                        &self.effects,
+                        cause,
+                        self.config.client_port(),
+                    );
                 }
                 (Effect::Send { to, message }, _)
                     if self.storage.defer_message(*to, message, &self.effects, hold, self.reactor.now()) => {}
@@ -107,7 +128,7 @@ impl Server {
                 (Effect::CorruptBodyDropped, _) => self.storage.count_corrupt_body(),
                 (Effect::SaveNodes(conf), _) => {
                     let saved = self.storage.store_nodes(conf, &self.engine, self.reactor.now());
-                    requester.into_iter().for_each(|slot| self.storage.await_nodes_sync(slot));
+                    cause.requester.into_iter().for_each(|slot| self.storage.await_nodes_sync(slot));
                     if !conf.nodes.is_empty() {
                         self.peers.members.update(conf);
                     }
@@ -243,5 +264,10 @@ impl Server {
             self.step(Input::Control(Control::WallClock { ahead }));
         }
         was_set && self.storage.has_aof()
+    }
+
+    /// Tells the engine that nobody waits for these requests any more.
+    pub(in crate::net) fn cancel(&mut self, requests: Vec<ClientId>) {
+        requests.into_iter().for_each(|client| self.step(Input::ClientGone { client }));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::command::internal::integer;
 use crate::engine::internal::Request;
 use crate::net::reactor::Ending;
-use crate::net::server::Server;
+use crate::net::server::{Requester, Server};
 use crate::resp::Value;
 use crate::types::{Args, Millis};
 
@@ -15,21 +15,23 @@ impl Server {
     pub(in crate::net) fn debug(&mut self, slot: u32, args: &Args<'_>) {
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
-            (b"flushall", _) => self.ask_engine(slot, Request::FlushAll),
+            (b"flushall", _) => self.ask_engine(Requester { slot, listing: None }, Request::FlushAll),
             (b"sleep", 3) => self.debug_sleep(slot, args.at(2)),
-            (b"error", 3) => self.refuse(slot, args.at(2)),
+            (b"error", 3) => self.connections.refuse(slot, args.at(2)),
             (b"loadaof", 2) => self.debug_load_aof(slot),
             (b"audit", 2) => match self.engine.audit() {
-                Ok(()) => self.reply_ok(slot),
-                Err(contradiction) => self.refuse(slot, format!("ERR {contradiction}").as_bytes()),
+                Ok(()) => self.connections.reply_ok(slot),
+                Err(contradiction) => {
+                    self.connections.refuse(slot, format!("ERR {contradiction}").as_bytes())
+                }
             },
             (b"loop-histogram", 2) => {
                 let rows = self.telemetry.turns.render();
-                self.reply(slot, rows);
+                self.connections.reply(slot, rows);
             }
             (b"loop-cpu", 2) => {
                 let micros = self.telemetry.loop_cpu.take_longest().as_micros();
-                self.reply(slot, Value::Int(micros as i64));
+                self.connections.reply(slot, Value::Int(micros as i64));
             }
             (b"restart", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::Restart),
             (b"crash-and-recover", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::CrashAndRestart),
@@ -38,7 +40,7 @@ impl Server {
             }
             _ => {
                 let start = b"ERR Unknown DEBUG subcommand or wrong number of arguments for '".as_slice();
-                self.refuse(slot, &[start, args.at(1), b"'"].concat());
+                self.connections.refuse(slot, &[start, args.at(1), b"'"].concat());
             }
         }
     }
@@ -46,13 +48,13 @@ impl Server {
     /// Forgets everything and takes it from the append-only file.
     fn debug_load_aof(&mut self, slot: u32) {
         if !self.config.appendonly {
-            return self.refuse(slot, b"ERR the append-only file is off");
+            return self.connections.refuse(slot, b"ERR the append-only file is off");
         }
         match self.load_again() {
-            Ok(()) => self.reply_ok(slot),
+            Ok(()) => self.connections.reply_ok(slot),
             Err(error) => {
                 tracing::error!(%error, "DEBUG LOADAOF failed");
-                self.refuse(slot, b"ERR Error trying to load the AOF file. Check server logs.");
+                self.connections.refuse(slot, b"ERR Error trying to load the AOF file. Check server logs.");
             }
         }
     }
@@ -63,16 +65,16 @@ impl Server {
             std::str::from_utf8(seconds).ok().and_then(|text| text.parse().ok()).unwrap_or(0.0);
         // An absurd time is no time: nobody wants a server that sleeps for ever.
         std::thread::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
-        self.reply_ok(slot);
+        self.connections.reply_ok(slot);
     }
 
     fn debug_restart(&mut self, slot: u32, delay: Option<&[u8]>, ending: fn(Millis) -> Ending) {
         match delay.map_or(Ok(0), integer) {
             Ok(delay) => match ending(Millis(delay.max(0) as u64)) {
-                Ending::Restart(_) if !self.keep_config() => self.refuse(slot, CANNOT_RESTART),
+                Ending::Restart(_) if !self.keep_config() => self.connections.refuse(slot, CANNOT_RESTART),
                 ending => self.end(slot, ending),
             },
-            Err(error) => self.refuse(slot, &error.text()),
+            Err(error) => self.connections.refuse(slot, &error.text()),
         }
     }
 

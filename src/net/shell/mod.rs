@@ -13,24 +13,44 @@ use crate::types::Args;
 impl Server {
     pub(in crate::net) fn run_in_shell(&mut self, slot: u32, command: ShellCommand, args: Args<'_>) {
         match command {
-            ShellCommand::Auth => self.auth(slot, &args),
+            ShellCommand::Auth => {
+                let is_provisional = self.awaits_users();
+                self.security.auth(
+                    slot,
+                    &args,
+                    &mut self.connections,
+                    &self.engine,
+                    &self.config,
+                    is_provisional,
+                );
+            }
             ShellCommand::Ping => self.ping(slot, &args),
-            ShellCommand::Echo => self.reply(slot, Value::bulk(args.at(1))),
+            ShellCommand::Echo => self.connections.reply(slot, Value::bulk(args.at(1))),
             ShellCommand::Select => self.select(slot, args.at(1)),
             ShellCommand::Quit => self.quit(slot),
             ShellCommand::Reset => self.reset(slot),
-            ShellCommand::HelloHandshake => self.handshake(slot, &args),
+            ShellCommand::HelloHandshake => {
+                let is_provisional = self.awaits_users();
+                self.security.handshake(
+                    slot,
+                    &args,
+                    &mut self.connections,
+                    &self.engine,
+                    &self.config,
+                    is_provisional,
+                );
+            }
             ShellCommand::Info => self.info(slot, &args),
             ShellCommand::Config => self.config_command(slot, &args),
             ShellCommand::Client => self.client_command(slot, args),
             ShellCommand::Acl => self.acl_command(slot, &args),
             ShellCommand::Slowlog => {
                 let answer = self.telemetry.slowlog.answer(&args);
-                self.reply(slot, answer);
+                self.connections.reply(slot, answer);
             }
             ShellCommand::Latency => {
                 let answer = self.telemetry.latency.answer(&args, self.reactor.now());
-                self.reply(slot, answer);
+                self.connections.reply(slot, answer);
             }
             ShellCommand::Monitor => self.monitor(slot),
             ShellCommand::Debug => self.debug(slot, &args),
@@ -38,47 +58,47 @@ impl Server {
             ShellCommand::Time => self.time(slot),
             ShellCommand::Shutdown => self.shutdown_command(slot, &args),
             ShellCommand::Bgrewriteaof => match self.ask_for_rewrite() {
-                Ok(()) => self.reply(slot, Value::status("Background append only file rewriting started")),
-                Err(text) => self.refuse(slot, text),
+                Ok(()) => self
+                    .connections
+                    .reply(slot, Value::status("Background append only file rewriting started")),
+                Err(text) => self.connections.refuse(slot, text),
             },
             ShellCommand::Multi => self.multi(slot),
             ShellCommand::Exec => self.exec(slot),
             ShellCommand::Discard => self.discard(slot),
             ShellCommand::Watch => self.watch(slot),
-            ShellCommand::Unwatch | ShellCommand::Readonly | ShellCommand::Readwrite => self.reply_ok(slot),
+            ShellCommand::Unwatch | ShellCommand::Readonly | ShellCommand::Readwrite => {
+                self.connections.reply_ok(slot)
+            }
         }
     }
 
-    pub(in crate::net) fn reply(&mut self, slot: u32, value: Value) {
-        self.connections.reply_value(slot, &value);
-    }
-
     fn syntax_error(&mut self, slot: u32) {
-        self.refuse(slot, &CommandError::Syntax.text());
+        self.connections.refuse(slot, &CommandError::Syntax.text());
     }
 
     fn command(&mut self, slot: u32, args: &Args<'_>) {
         let protocol = self.connections.acting(slot).protocol;
         if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"info")) {
-            return self
-                .connections
-                .reply_with(slot, |protocol, out| write_command_info(&self.commands, args, protocol, out));
+            return self.connections.reply_with(slot, |protocol, out| {
+                write_command_info(self.security.commands(), args, protocol, out)
+            });
         }
-        match command_reply(&self.commands, args, protocol) {
-            Ok(answer) => self.reply(slot, answer),
-            Err(error) => self.refuse(slot, &error.text()),
+        match command_reply(self.security.commands(), args, protocol) {
+            Ok(answer) => self.connections.reply(slot, answer),
+            Err(error) => self.connections.refuse(slot, &error.text()),
         }
     }
 
     fn time(&mut self, slot: u32) {
         let us = self.reactor.clock().now_us();
         let parts = [us / 1_000_000, us % 1_000_000];
-        self.reply(slot, parts.iter().map(|part| Value::bulk(part.to_string())).collect());
+        self.connections.reply(slot, parts.iter().map(|part| Value::bulk(part.to_string())).collect());
     }
 
     /// A second MONITOR on the same connection changes nothing, but it is answered.
     fn monitor(&mut self, slot: u32) {
-        self.reply_ok(slot);
+        self.connections.reply_ok(slot);
         let client = self.connections.acting(slot);
         if !client.is_monitor {
             client.is_monitor = true;
@@ -104,7 +124,7 @@ impl Server {
                     Ok(()) => self.end(slot, Ending::Shutdown),
                     Err(error) => {
                         tracing::error!(%error, "the append-only file cannot be rewritten");
-                        self.refuse(slot, b"ERR Errors trying to SHUTDOWN. Check logs.");
+                        self.connections.refuse(slot, b"ERR Errors trying to SHUTDOWN. Check logs.");
                     }
                 }
             }

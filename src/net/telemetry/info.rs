@@ -28,7 +28,7 @@ impl Server {
             ..self.counts()
         };
         let text = admin::internal::render(&source, args.iter().skip(1));
-        self.reply(slot, Value::bulk(text));
+        self.connections.reply(slot, Value::bulk(text));
     }
 
     fn server_facts<'a>(&'a self, os: &'a str, executable: &'a str, config_file: &'a str) -> ServerFacts<'a> {

@@ -31,10 +31,6 @@ pub(crate) struct Telemetry {
     /// What was changed since the start, and CONFIG REWRITE is to write.
     pub(crate) changed: SettingSet,
     pub(crate) used_memory_peak: u64,
-    /// Whether there is a password.
-    pub(crate) needs_password: bool,
-    /// Whether anything was said about users, so that connections must be asked who they are.
-    pub(crate) has_users: bool,
     /// Listeners at which clients may be waiting although no more readiness will be reported.
     pub(crate) accept_again: Vec<usize>,
     /// Whether each command must be timed: the thresholds are so low that a short command may be slow.
@@ -76,8 +72,7 @@ impl Telemetry {
             config_path: None,
             changed: SettingSet::default(),
             used_memory_peak: 0,
-            needs_password: false,
-            has_users: false,
+
             accept_again: Vec::new(),
             time_all: false,
             sample: 0,
@@ -86,12 +81,12 @@ impl Telemetry {
         operator
     }
 
-    /// Takes over the thresholds, and whether there is a password.
+    /// Takes over the thresholds.
     pub(crate) fn configure(&mut self, config: &Configuration) {
         self.slowlog.set_threshold(slowlog_threshold(config));
         self.slowlog.set_max_len(config.slowlog_max_len as usize);
         self.latency.set_threshold(config.latency_monitor_threshold.0);
-        self.needs_password = self.has_users || config.requirepass.bytes().is_some();
+
         self.time_all = self.slowlog.is_slow(SHORT_COMMAND_US) || config.latency_monitor_threshold.0 > 0;
     }
 

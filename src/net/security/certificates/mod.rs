@@ -5,9 +5,11 @@ mod pem;
 mod reload;
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use mio::Registry;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -15,17 +17,20 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
+use super::Security;
 use crate::config::{Configuration, TlsAuthClients, TlsCluster, TlsProtocols};
-use crate::net::http::HttpTls;
-use crate::net::peers::{LinkTls, NodeVerifier};
-use crate::net::server::Server;
+use crate::net::peers::{LinkTls, NodeVerifier, Peers};
+use crate::net::socket::tls::Acceptor;
 use crate::types::UnixMillis;
 use crate::types::tls_advice::CA_AS_OWN_CERTIFICATE;
 use inspect::{Chain, SUPPORTED_KEYS};
 
 /// The certificate that the server uses.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(in crate::net) struct Certificates {
+    /// What the TLS port shares with its connections, if it is open.
+    acceptor: Option<Rc<Acceptor>>,
+    http: Option<HttpTls>,
     /// `None` while nothing uses TLS.
     loaded: Option<Loaded>,
     has_started: bool,
@@ -39,10 +44,17 @@ struct Loaded {
     files: reload::Fingerprint,
 }
 
+/// The TLS configuration for new HTTP connections.
+#[derive(Clone)]
+pub(in crate::net) struct HttpTls {
+    pub(in crate::net) config: Arc<ServerConfig>,
+    /// Whether all requests but health checks need a client certificate.
+    pub(in crate::net) needs_certificate: bool,
+}
+
 impl Certificates {
-    /// When the certificate in use expires.
-    pub(in crate::net) fn expiry(&self) -> Option<UnixMillis> {
-        self.loaded.as_ref()?.expiry
+    pub(super) fn new(acceptor: Option<Rc<Acceptor>>) -> Certificates {
+        Certificates { acceptor, ..Certificates::default() }
     }
 
     /// Reads the node's certificate and key. An invalid certificate is accepted only at the start, so that the node can serve
@@ -66,30 +78,44 @@ impl Certificates {
     }
 }
 
-impl Server {
+impl Security {
     /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
-    pub(in crate::net) fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
+    pub(in crate::net) fn load_certificates(
+        &mut self,
+        config: &Configuration,
+        peers: &mut Peers,
+        registry: &Registry,
+    ) -> Result<(), String> {
         let (mut http, mut links, mut loaded) = (None, None, None);
-        if self.tls.is_some() || config.tls_http || config.tls_cluster != TlsCluster::No {
+        if self.certificates.acceptor.is_some() || config.tls_http || config.tls_cluster != TlsCluster::No {
             let (own, read) = self.certificates.read(config)?;
             let clients = self
-                .tls
+                .certificates
+                .acceptor
                 .is_some()
                 .then(|| for_clients_as(config, &own, config.tls_auth_clients))
                 .transpose()?;
             http = config.tls_http.then(|| for_http(config, &own)).transpose()?;
             links = (config.tls_cluster != TlsCluster::No).then(|| for_links(config, &own)).transpose()?;
             loaded = Some(read);
-            if let (Some(acceptor), Some(clients)) = (&self.tls, clients) {
+            if let (Some(acceptor), Some(clients)) = (&self.certificates.acceptor, clients) {
                 acceptor.replace(clients);
             }
         }
-        if let Some(mailbox) = &self.http {
-            mailbox.encrypt_with(http);
-        }
-        self.peers.encrypt_with(links, self.reactor.registry());
+        self.certificates.http = http;
+        peers.encrypt_with(links, registry);
         (self.certificates.loaded, self.certificates.has_started) = (loaded, true);
         Ok(())
+    }
+
+    /// What new HTTP connections are encrypted with.
+    pub(in crate::net) fn http_tls(&self) -> Option<HttpTls> {
+        self.certificates.http.clone()
+    }
+
+    /// When the certificate in use expires.
+    pub(in crate::net) fn certificate_expiry(&self) -> Option<UnixMillis> {
+        self.certificates.loaded.as_ref()?.expiry
     }
 }
 

@@ -6,7 +6,9 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use crate::config::Configuration;
-use crate::net::server::Server;
+use crate::net::peers::Peers;
+use crate::net::reactor::Reactor;
+use crate::net::security::Security;
 use crate::types::{Millis, UnixMillis};
 
 /// Device, inode, size and change time of each file; `None` for one that is missing.
@@ -31,22 +33,30 @@ pub(super) struct Watch {
     reminded_at: UnixMillis,
 }
 
-impl Server {
+impl Security {
     /// When the TLS files are checked next; `None` if they are not watched.
-    pub(in crate::net) fn next_certificate_check(&self) -> Option<UnixMillis> {
-        let interval = self.config.tls_reload_interval.millis();
+    pub(in crate::net) fn next_certificate_check(&self, config: &Configuration) -> Option<UnixMillis> {
+        let interval = config.tls_reload_interval.millis();
         (self.certificates.loaded.is_some() && interval > Millis(0))
             .then(|| self.certificates.watch.checked_at + interval)
     }
 
-    /// Reloads the TLS files if a check is due and they have changed.
-    pub(in crate::net) fn watch_certificates(&mut self) {
-        if self.next_certificate_check().is_none_or(|due| due > self.reactor.now()) {
-            return;
+    /// Reloads the TLS files if a check is due and they have changed. True if it has tried.
+    pub(in crate::net) fn watch_certificates(
+        &mut self,
+        config: &Configuration,
+        peers: &mut Peers,
+        reactor: &Reactor,
+    ) -> bool {
+        let now = reactor.now();
+        if self.next_certificate_check(config).is_none_or(|due| due > now) {
+            return false;
         }
-        self.certificates.watch.checked_at = self.reactor.now();
-        if self.certificates.loaded.as_ref().is_some_and(|loaded| loaded.files != fingerprint(&self.config)) {
-            let failure = self.load_certificates(&self.config.clone()).err();
+        self.certificates.watch.checked_at = now;
+        let has_changed =
+            self.certificates.loaded.as_ref().is_some_and(|loaded| loaded.files != fingerprint(config));
+        if has_changed {
+            let failure = self.load_certificates(config, peers, reactor.registry()).err();
             match &failure {
                 None => tracing::info!("the TLS files have changed and were reloaded"),
                 Some(error) if failure != self.certificates.watch.failure => {
@@ -56,10 +66,11 @@ impl Server {
             }
             self.certificates.watch.failure = failure;
         }
-        let has_expired = self.certificates.expiry().is_some_and(|expiry| expiry < super::wall_clock());
-        if has_expired && self.reactor.now().since(self.certificates.watch.reminded_at) >= REMINDER {
-            self.certificates.watch.reminded_at = self.reactor.now();
+        let has_expired = self.certificate_expiry().is_some_and(|expiry| expiry < super::wall_clock());
+        if has_expired && now.since(self.certificates.watch.reminded_at) >= REMINDER {
+            self.certificates.watch.reminded_at = now;
             tracing::error!("the certificate in use has expired; renew tls-cert-file");
         }
+        has_changed
     }
 }
