@@ -37,7 +37,7 @@ use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
 use crate::engine::Seed;
 use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
-use peers::{BusListener, Resolver};
+use peers::{BusListener, Peers, Resolver};
 use reactor::{Ending, Reactor, Signals, tokens};
 use security::{certificates, secrets};
 use server::{Parts, RunError, Server};
@@ -132,10 +132,9 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
-    server.announce_seeds();
-    server.read_files().map_err(ServeError::Secret)?;
-    server.follow_barrier();
-    server.open_http();
+
+    server.start().map_err(ServeError::Secret)?;
+
     run_loop(server, &start_dir)
 }
 
@@ -230,24 +229,13 @@ fn assemble(
     // Even if nothing has changed: that it cannot be saved is better known now than when something has.
     let saved = nodes_file.save_loaded(&nodes, now);
     saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;
+    let peers = Peers::start(bus_listeners, resolver, &engine.stored().node_table(), &config, now);
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, waker).map_err(ServeError::Listen)?;
     let storage = Storage::open(nodes_file, &config, now).map_err(ServeError::Aof)?;
     let mut operator = Telemetry::new(&config, now, log, run_id);
     operator.config_path = config_path;
-    Ok(Parts {
-        reactor,
-        listeners,
-        bus_listeners,
-        resolver,
-        engine,
-        config,
-        commands,
-        storage,
-        operator,
-        http,
-        tls,
-    })
+    Ok(Parts { reactor, listeners, peers, engine, config, commands, storage, operator, http, tls })
 }
 
 /// Refuses what leaves nothing to listen on, for clients or for the other nodes.

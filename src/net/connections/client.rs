@@ -9,7 +9,7 @@ use crate::acl::User;
 use crate::command::internal::CommandSpec;
 use crate::engine::ClientId;
 use crate::net::http::Deliveries;
-use crate::net::socket::stream::Stream;
+use crate::net::socket::stream::{ReadEnd, Stream};
 use crate::net::storage::Hold;
 use crate::resp::{Output, Protocol, RequestReader};
 use crate::types::UnixMillis;
@@ -161,17 +161,6 @@ pub(crate) enum Closing {
     AfterReply,
     /// At the end of the turn.
     Now,
-}
-
-/// How a read ended.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ReadEnd {
-    /// There may be more.
-    More,
-    /// Nothing more for now.
-    Drained,
-    /// The other end closed its side.
-    Eof,
 }
 
 /// Most blocks that one system call writes.

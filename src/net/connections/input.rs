@@ -1,10 +1,11 @@
 //! Reading what a client sent and running it: so much in one turn, that nobody waits for one client's flood.
 
-use super::client::{Closing, InputState, ReadEnd};
+use super::client::{Closing, InputState};
 use super::limits::STRANGER_HOLDS;
 use crate::command::internal::{CommandSpec, resolve};
 use crate::engine::Effort;
 use crate::net::server::{READ_BUFFER, Server};
+use crate::net::socket::stream::ReadEnd;
 use crate::resp::{Next, RequestReader};
 use crate::types::Args;
 use crate::types::limits::MAX_QUERY_BUFFER;

@@ -30,7 +30,6 @@ use client::{About, Awaited, InputState};
 pub(in crate::net) use client::Client;
 pub(in crate::net) use client::Closing;
 
-pub(in crate::net) use client::ReadEnd;
 pub(in crate::net) use client::ReplyMode;
 pub(in crate::net) use commands::BAD_NAME;
 pub(in crate::net) use limits::Guard;

@@ -24,9 +24,9 @@ use super::send::Carrier;
 use crate::admin::Cut;
 use crate::bus::internal::Message;
 use crate::bus::{Header, InstanceId, LinkNote};
-use crate::engine::LinkId;
+use crate::engine::internal::Engine;
+use crate::engine::{LinkId, Via};
 use crate::net::log_limit::Said;
-use crate::net::server::Server;
 use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How long a claim waits for a connection to the known address.
@@ -191,115 +191,112 @@ impl Peers {
     }
 }
 
-impl Server {
+impl Peers {
     /// Judges the first frame in a node's name on a peer's link. False if the link is held or closed.
     #[cold]
-    pub(super) fn take_claim(&mut self, slot: u32, header: &Header, frame: &[u8]) -> bool {
-        let claim = Claim {
-            sender: Sender::of(header, frame),
-            since: self.reactor.now(),
-            probe: None,
-            frame: Vec::new(),
-        };
-        let verdict = self.peers.judge(&claim, self.reactor.now(), self.config.cluster_node_timeout);
-        let Some(link) = self.peers.links.get_mut(slot) else { return false };
+    pub(super) fn take_claim(
+        &mut self,
+        slot: u32,
+        header: &Header,
+        frame: &[u8],
+        engine: &Engine,
+        by: Carrier<'_>,
+    ) -> bool {
+        let claim =
+            Claim { sender: Sender::of(header, frame), since: by.now, probe: None, frame: Vec::new() };
+        let verdict = self.judge(&claim, by.now, by.config.cluster_node_timeout);
+        let Some(link) = self.links.get_mut(slot) else { return false };
         match verdict {
-            Verdict::Accept => self.admit_sender(slot, claim.sender),
-            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender),
-            Verdict::Refuse => self.refuse_claim(slot, claim.sender),
+            Verdict::Accept => self.admit_sender(slot, claim.sender, by),
+            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, by),
+            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, by),
             Verdict::Wait | Verdict::Probe(_) => {
                 link.identity.held = Some(Box::new(Claim { frame: frame.to_vec(), ..claim }));
-                self.peers.claims.held.push(slot);
+                self.claims.held.push(slot);
                 // The other node may be holding this node's link in turn, until it has an answer.
-                self.send_heartbeat(slot, &Message::Pong { gossip: Vec::new() });
+                self.send_on(slot, &engine.header(), &Message::Pong { gossip: Vec::new() }, by);
             }
         }
         matches!(verdict, Verdict::Accept)
     }
 
-    /// Decides the claims of held links, as far as that is possible by now.
-    pub(super) fn review_claims(&mut self) {
-        self.peers.claims.reviewed_at = self.reactor.now();
-        for slot in std::mem::take(&mut self.peers.claims.held) {
-            let Some(mut claim) = self.peers.links.get_mut(slot).and_then(|link| link.identity.held.take())
-            else {
-                continue;
-            };
-            match self.peers.judge(&claim, self.reactor.now(), self.config.cluster_node_timeout) {
-                Verdict::Accept => self.accept_claim(slot, &claim),
-                Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender),
-                Verdict::Refuse => self.refuse_claim(slot, claim.sender),
-                verdict => {
-                    if let Verdict::Probe(own) = verdict {
-                        self.send_heartbeat(own, &Message::Ping { gossip: Vec::new() });
-                        claim.probe = self
-                            .peers
-                            .links
-                            .get(own)
-                            .and_then(|link| Some((link.own_id()?, link.identity.pings)));
-                    }
-                    self.peers.links.get_mut(slot).expect("only another link was used").identity.held =
-                        Some(claim);
-                    self.peers.claims.held.push(slot);
+    /// The links that are held. Each must be passed to [`Peers::review_claim`].
+    pub(in crate::net) fn take_held_links(&mut self, now: UnixMillis) -> Vec<u32> {
+        self.claims.reviewed_at = now;
+        std::mem::take(&mut self.claims.held)
+    }
+
+    /// Decides the claim of a held link if that is possible by now. Returns the first frame of one that is accepted.
+    pub(in crate::net) fn review_claim(
+        &mut self,
+        slot: u32,
+        engine: &Engine,
+        by: Carrier<'_>,
+    ) -> Option<(Via, Vec<u8>)> {
+        let mut claim = self.links.get_mut(slot)?.identity.held.take()?;
+        match self.judge(&claim, by.now, by.config.cluster_node_timeout) {
+            Verdict::Accept => {
+                self.admit_sender(slot, claim.sender, by);
+                self.mark_resume(slot);
+                let link = self.links.get_mut(slot)?;
+                link.last_input = by.now;
+                return Some((link.via(), claim.frame));
+            }
+            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, by),
+            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, by),
+            verdict => {
+                if let Verdict::Probe(own) = verdict {
+                    self.send_on(own, &engine.header(), &Message::Ping { gossip: Vec::new() }, by);
+                    claim.probe =
+                        self.links.get(own).and_then(|link| Some((link.own_id()?, link.identity.pings)));
                 }
+                self.links.get_mut(slot).expect("only another link was used").identity.held = Some(claim);
+                self.claims.held.push(slot);
             }
         }
+        None
     }
 
-    fn send_heartbeat(&mut self, slot: u32, message: &Message<'_>) {
-        let by = Carrier::new(&self.reactor, &self.config);
-        self.peers.send_on(slot, &self.engine.header(), message, by);
-    }
-
-    fn admit_sender(&mut self, slot: u32, sender: Sender) {
-        let Some(link) = self.peers.links.get_mut(slot) else { return };
+    fn admit_sender(&mut self, slot: u32, sender: Sender, by: Carrier<'_>) {
+        let Some(link) = self.links.get_mut(slot) else { return };
         link.identity.sender = Some(sender);
-        if self.peers.members.address(&sender.node).is_some() {
-            self.peers.set_owner(sender, self.reactor.registry());
-            self.peers.owners.end_restore();
+        if self.members.address(&sender.node).is_some() {
+            self.set_owner(sender, by.registry);
+            self.owners.end_restore();
         }
     }
 
-    fn postpone_claim(&mut self, slot: u32, sender: Sender) {
-        let Some(link) = self.peers.links.get_mut(slot) else { return };
-        link.output.push_note(&self.engine.header(), LinkNote::Unconfirmed);
-        if let Some(unsaid) = self.peers.log.due(Said::Unconfirmed, self.reactor.now()) {
+    fn postpone_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, by: Carrier<'_>) {
+        let Some(link) = self.links.get_mut(slot) else { return };
+        link.output.push_note(&engine.header(), LinkNote::Unconfirmed);
+        if let Some(unsaid) = self.log.due(Said::Unconfirmed, by.now) {
             tracing::warn!(
                 node = %sender.node, from = %link.address().ip(), unsaid,
                 "not accepting a node at a new address, since the original may be alive; if that is stopped, run CLUSTER MEET \
                  with the new address"
             );
         }
-        self.peers.write(slot, self.reactor.registry());
-        self.peers.lose(slot, self.reactor.registry(), "claims the ID of a node that may be alive");
+        self.write(slot, by.registry);
+        self.lose(slot, by.registry, "claims the ID of a node that may be alive");
     }
 
-    fn accept_claim(&mut self, slot: u32, claim: &Claim) {
-        self.admit_sender(slot, claim.sender);
-        let Some(link) = self.peers.links.get_mut(slot) else { return };
-        link.last_input = self.reactor.now();
-        let via = link.via();
-        self.deliver_frame(slot, via, &claim.frame);
-        self.peers.mark_resume(slot);
-    }
-
-    fn refuse_claim(&mut self, slot: u32, sender: Sender) {
-        let refused = &mut self.peers.claims.refused;
+    fn refuse_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, by: Carrier<'_>) {
+        let refused = &mut self.claims.refused;
         if sender.is_unique() && !refused.contains(&sender) {
             refused.push_front(sender);
             refused.truncate(MAX_REFUSED);
         }
-        self.peers.traffic.count_cut(Cut::Distrusted);
-        let Some(link) = self.peers.links.get_mut(slot) else { return };
-        link.output.push_note(&self.engine.header(), LinkNote::DuplicateId);
-        if let Some(unsaid) = self.peers.log.due(Said::DuplicateId, self.reactor.now()) {
+        self.traffic.count_cut(Cut::Distrusted);
+        let Some(link) = self.links.get_mut(slot) else { return };
+        link.output.push_note(&engine.header(), LinkNote::DuplicateId);
+        if let Some(unsaid) = self.log.due(Said::DuplicateId, by.now) {
             tracing::warn!(
                 node = %sender.node, from = %link.address().ip(), unsaid,
                 "refusing a second process with the ID of a live node; is a copy of its nodes.conf in use?"
             );
         }
-        self.peers.write(slot, self.reactor.registry());
-        self.peers.lose(slot, self.reactor.registry(), "claims the ID of a live node");
+        self.write(slot, by.registry);
+        self.lose(slot, by.registry, "claims the ID of a live node");
     }
 }
 

@@ -13,7 +13,7 @@ use super::wrapping::Wrapping;
 use crate::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, Session};
 use crate::config::BindAddress;
 use crate::engine::{LinkId, PeerLinkId, Via};
-use crate::net::connections::ReadEnd;
+use crate::net::socket::stream::ReadEnd;
 use crate::types::UnixMillis;
 
 /// A link of either direction.

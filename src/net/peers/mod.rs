@@ -34,17 +34,16 @@ use std::num::NonZeroU64;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use mio::{Interest, Registry, Token};
+use mio::{Interest, Registry};
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use super::log_limit::{LogLimit, Said};
-use super::server::Server;
 use super::socket::tls::HANDSHAKE_STEPS;
 use super::tokens;
 use crate::admin::{BusFacts, BusTraffic};
-use crate::bus::{ClusterMark, InstanceId, Notice};
-use crate::engine::internal::Input;
+use crate::bus::{ClusterMark, InstanceId, NodesConf, Notice};
+use crate::config::Configuration;
 use crate::engine::{LinkId, PeerLinkId};
 use crate::types::{JobId, Millis, UnixMillis};
 use claims::Claims;
@@ -61,9 +60,15 @@ pub(super) use send::Carrier;
 pub(super) use verifier::NodeVerifier;
 pub(super) use wrapping::LinkTls;
 
-/// All links, and who of them has something to write or to go on with.
+/// The owner of the links to other nodes, and of the search for seeds.
 #[derive(Debug)]
 pub(super) struct Peers {
+    /// Where other nodes connect. They are watched once the AOF is loaded.
+    listeners: Vec<BusListener>,
+    is_listening: bool,
+    resolver: Option<Resolver>,
+    /// The read buffer that all links share.
+    scratch: Box<[u8]>,
     links: Slots<Link>,
     /// The slots of own links. Their names are numbers that the engine counts up, so nobody can make them collide.
     own: HashMap<LinkId, u32, FixedState>,
@@ -94,14 +99,14 @@ pub(super) struct Peers {
     made_room: bool,
     next_check: UnixMillis,
     log: LogLimit,
-    pub(super) traffic: BusTraffic,
+    traffic: BusTraffic,
     /// What links are sealed with; `None` without a secret.
     seal: Option<Seal>,
     /// What stands for `cluster-name`, if there is one.
     mark: Option<ClusterMark>,
     /// Tells this process from others with the same node ID.
     instance: InstanceId,
-    pub(super) members: Members,
+    members: Members,
     claims: Claims,
     owners: Owners,
     /// What links are encrypted with; `None` with `tls-cluster no`.
@@ -113,6 +118,7 @@ pub(super) struct Peers {
 /// Most links that others may have open: four for each node of the largest cluster, since a node that comes back
 /// opens new ones before the old ones are known to be dead.
 const MAX_PEER_LINKS: usize = 256;
+const READ_BUFFER: usize = 64 * 1024;
 /// The low bits of a [`PeerLinkId`] are the slot.
 const SLOT_BITS: u32 = 24;
 /// Most bytes of unfinished frames on all links together: one frame of the greatest length, and some.
@@ -123,8 +129,26 @@ const CHECK_PERIOD: Millis = Millis(500);
 const LAZINESS: Millis = Millis(1);
 
 impl Peers {
-    pub(super) fn new(now: UnixMillis) -> Peers {
+    /// `members` is the stored node table.
+    pub(in crate::net) fn start(
+        listeners: Vec<BusListener>,
+        resolver: Option<Resolver>,
+        members: &NodesConf,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Peers {
+        let mut peers = Peers { listeners, resolver, ..Peers::new(now) };
+        peers.note_restore(config);
+        peers.members.update(members);
+        peers
+    }
+
+    fn new(now: UnixMillis) -> Peers {
         Peers {
+            listeners: Vec::new(),
+            is_listening: false,
+            resolver: None,
+            scratch: vec![0; READ_BUFFER].into_boxed_slice(),
             links: Slots::new(),
             own: HashMap::default(),
             inbound: 0,
@@ -165,7 +189,8 @@ impl Peers {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         let connect_by = self.connecting.first().map(|(at, _)| *at);
         let stalled = (self.input_held > 0).then_some(self.next_check);
-        [connect_by, stalled, self.lazy_until, self.claims.next_deadline()].into_iter().flatten().min()
+        let seeds = self.resolver.as_ref().and_then(Resolver::next_deadline);
+        [connect_by, stalled, self.lazy_until, self.claims.next_deadline(), seeds].into_iter().flatten().min()
     }
 
     /// Bytes that the links hold, for the memory account.
@@ -233,7 +258,7 @@ impl Peers {
     }
 
     /// The own link that is connected now, if it is.
-    fn finish_connecting(&mut self, slot: u32, registry: &Registry) -> Option<LinkId> {
+    pub(in crate::net) fn finish_connecting(&mut self, slot: u32, registry: &Registry) -> Option<LinkId> {
         let link = self.links.get_mut(slot)?;
         match (link.is_connected(), &mut link.side) {
             (Ok(true), Side::Own { id, connect_by, .. }) => {
@@ -392,43 +417,13 @@ struct Opening<'a> {
     patience: Millis,
 }
 
-impl Server {
-    /// Something happened to a link's socket.
-    pub(super) fn link_event(&mut self, slot: u32, event: &mio::event::Event) {
-        let Some(link) = self.peers.links.get_mut(slot) else { return };
-        if !link.is_up() && !self.finish_connecting(slot) {
-            return;
-        }
-        let Some(link) = self.peers.links.get_mut(slot) else { return };
-        let has_output = link.has_output();
-        if event.is_readable() || event.is_read_closed() || event.is_error() {
-            link.readable = true;
-            link.hung_up |= event.is_read_closed();
-            // One that goes on from the last turn has its share of this one coming.
-            if !link.resuming {
-                self.serve_link(slot);
-            }
-        }
-        if event.is_writable() && has_output {
-            self.peers.mark_dirty(slot);
-        }
-    }
-
-    /// Tells the engine if a connection is there now. False if it is not.
-    fn finish_connecting(&mut self, slot: u32) -> bool {
-        let up = self.peers.finish_connecting(slot, self.reactor.registry());
-        if let Some(link) = up {
-            self.step(Input::LinkUp { link });
-        }
-        up.is_some()
-    }
-
+impl Peers {
     /// Nodes connect to this one.
-    pub(super) fn accept_peers(&mut self, offset: usize) {
+    pub(super) fn accept(&mut self, offset: usize, by: Carrier<'_>) {
         const ACCEPTS_PER_EVENT: usize = 100;
         for _ in 0..ACCEPTS_PER_EVENT {
-            match self.bus_listeners[offset].accept() {
-                Ok((stream, address)) => self.admit_peer(stream, address),
+            match self.listeners[offset].accept() {
+                Ok((stream, address)) => self.admit_peer(stream, address, by),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -437,51 +432,78 @@ impl Server {
                 }
             }
         }
-        self.peers.accept_again.push(offset);
+        self.accept_again.push(offset);
     }
 
-    fn admit_peer(&mut self, stream: mio::net::TcpStream, address: SocketAddr) {
+    fn admit_peer(&mut self, stream: mio::net::TcpStream, address: SocketAddr, by: Carrier<'_>) {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-        let silence = Millis(self.config.cluster_node_timeout.0 * 2);
-        if self.peers.make_room(self.reactor.registry(), self.reactor.now(), silence) {
+        let silence = Millis(by.config.cluster_node_timeout.0 * 2);
+        if self.make_room(by.registry, by.now, silence) {
             tracing::debug!(%address, "a node connected");
-            return self.peers.admit(stream, address, self.reactor.registry(), self.reactor.now());
+            return self.admit(stream, address, by.registry, by.now);
         }
-        self.peers.traffic.count_cut(crate::admin::Cut::TooMany);
-        if let Some(unsaid) = self.peers.log.due(Said::TooMany, self.reactor.now()) {
+        self.traffic.count_cut(crate::admin::Cut::TooMany);
+        if let Some(unsaid) = self.log.due(Said::TooMany, by.now) {
             tracing::warn!(%address, limit = MAX_PEER_LINKS, unsaid, "refused a link: too many nodes are connected");
-        }
-    }
-
-    /// Goes on with links that had more to say than the turn before took.
-    pub(super) fn go_on_with_links(&mut self, resumed: Vec<u32>) {
-        for offset in std::mem::take(&mut self.peers.accept_again) {
-            self.accept_peers(offset);
-        }
-        for slot in resumed {
-            if let Some(link) = self.peers.links.get_mut(slot) {
-                link.resuming = false;
-                self.serve_link(slot);
-            }
         }
     }
 
     /// The links that are to be gone on with in this turn.
     pub(super) fn take_resumed_links(&mut self) -> Vec<u32> {
-        self.peers.handshake_steps = HANDSHAKE_STEPS;
-        std::mem::take(&mut self.peers.resume)
+        self.handshake_steps = HANDSHAKE_STEPS;
+        std::mem::take(&mut self.resume)
+    }
+
+    /// Lets other nodes connect from now on.
+    pub(in crate::net) fn listen(&mut self, registry: &Registry) -> io::Result<()> {
+        if !std::mem::replace(&mut self.is_listening, true) {
+            for (offset, listener) in self.listeners.iter_mut().enumerate() {
+                registry.register(listener, tokens::bus_listener(offset), Interest::READABLE)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Accepts the connections that the previous iteration has left waiting.
+    pub(in crate::net) fn accept_waiting(&mut self, by: Carrier<'_>) {
+        std::mem::take(&mut self.accept_again).into_iter().for_each(|offset| self.accept(offset, by));
+    }
+
+    pub(in crate::net) fn is_connecting(&self, slot: u32) -> bool {
+        self.links.get(slot).is_some_and(|link| !link.is_up())
+    }
+
+    /// Takes the readiness of a link's socket. True if the link is to be read now.
+    pub(in crate::net) fn take_event(&mut self, slot: u32, event: &mio::event::Event) -> bool {
+        let Some(link) = self.links.get_mut(slot) else { return false };
+        let is_readable = event.is_readable() || event.is_read_closed() || event.is_error();
+        link.readable |= is_readable;
+        link.hung_up |= event.is_read_closed();
+        // One that is resumed gets its budget then.
+        let reads = is_readable && !link.resuming;
+        if event.is_writable() && link.has_output() {
+            self.mark_dirty(slot);
+        }
+        reads
+    }
+
+    /// Takes a link off the list of those to resume. False if it is gone.
+    pub(in crate::net) fn resume(&mut self, slot: u32) -> bool {
+        self.links.get_mut(slot).map(|link| link.resuming = false).is_some()
+    }
+
+    pub(in crate::net) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// Follows a change of the node table.
+    pub(in crate::net) fn update_members(&mut self, table: &NodesConf) {
+        self.members.update(table);
+    }
+
+    pub(in crate::net) fn reset_stats(&mut self) {
+        self.traffic.reset();
     }
 }
 
 pub(super) type BusListener = mio::net::TcpListener;
-
-pub(super) fn register(
-    listeners: &mut [BusListener],
-    registry: &Registry,
-    token: impl Fn(usize) -> Token,
-) -> io::Result<()> {
-    for (offset, listener) in listeners.iter_mut().enumerate() {
-        registry.register(listener, token(offset), Interest::READABLE)?;
-    }
-    Ok(())
-}

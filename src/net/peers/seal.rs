@@ -11,8 +11,6 @@ use super::Peers;
 use super::link::Link;
 use crate::bus::{Admitted, BusError, ClusterMark, ClusterSecrets, FrameWriter, LinkNonce, Session};
 use crate::config::{ClusterAuth, ClusterSecret, Configuration, ValueError};
-use crate::engine::internal::{Control, Input};
-use crate::net::server::Server;
 
 /// What new links are sealed with.
 #[derive(Debug)]
@@ -103,14 +101,18 @@ impl Peers {
     }
 }
 
-impl Server {
+impl Peers {
     /// Marks and seals links as this configuration wants it; what is wrong with the file that holds the secret, if something is.
-    pub(in crate::net) fn seal_links(&mut self, config: &Configuration) -> Result<(), String> {
+    pub(in crate::net) fn seal_links(
+        &mut self,
+        config: &Configuration,
+        registry: &Registry,
+    ) -> Result<(), String> {
         let secret = secret_of(config)?;
-        self.peers.mark = ClusterMark::of(config.cluster_name.bytes());
-        self.peers.links.values_mut().for_each(|link| link.output.set_mark(self.peers.mark));
-        self.peers.seal_with(secret, config.cluster_auth, self.reactor.registry());
-        self.step(Input::Control(Control::BusClosed(self.peers.is_closed())));
+        self.mark = ClusterMark::of(config.cluster_name.bytes());
+        self.links.values_mut().for_each(|link| link.output.set_mark(self.mark));
+        self.seal_with(secret, config.cluster_auth, registry);
+
         Ok(())
     }
 }

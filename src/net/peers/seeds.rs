@@ -7,9 +7,9 @@ use std::{io, thread};
 
 use mio::Waker;
 
+use super::Peers;
 use crate::config::Seed;
-use crate::engine::internal::{Control, Input, UnresolvedSeeds};
-use crate::net::server::Server;
+use crate::engine::internal::{Engine, UnresolvedSeeds};
 use crate::types::{Millis, UnixMillis};
 
 /// How long after one look-up comes the next while nodes are looked for, at first and at last.
@@ -120,42 +120,30 @@ impl Name {
     }
 }
 
-impl Server {
+impl Peers {
     /// Looks the seeds up again while the node is alone, or members are missing: all may have new addresses.
-    pub(in crate::net) fn look_for_seeds(&mut self) {
-        let looks = self.engine.looks_for_nodes();
+    pub(in crate::net) fn look_for_seeds(&mut self, engine: &Engine, now: UnixMillis) {
+        let looks = engine.looks_for_nodes();
         let Some(resolver) = &mut self.resolver else { return };
-        if resolver.asked || self.reactor.now() < resolver.next {
+        if resolver.asked || now < resolver.next {
             return;
         }
         if !looks {
             resolver.delay = FIRST_DELAY;
-            resolver.next = self.reactor.now() + JOINED_DELAY;
+            resolver.next = now + JOINED_DELAY;
             return;
         }
         resolver.asked = resolver.questions.send(()).is_ok();
-        resolver.next = self.reactor.now() + resolver.delay;
+        resolver.next = now + resolver.delay;
         resolver.delay = Millis(resolver.delay.0 * 2).min(LAST_DELAY);
     }
 
-    /// Tells the engine that no seed has been looked up yet.
-    pub(in crate::net) fn announce_seeds(&mut self) {
-        let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
-        let unresolved = UnresolvedSeeds { count, is_pending: count > 0 };
-        self.step(Input::Control(Control::UnresolvedSeeds(unresolved)));
-    }
-
-    /// Tells the engine what was found.
-    pub(in crate::net) fn seeds_found(&mut self) {
-        while let Some(resolver) = &mut self.resolver
-            && let Ok(Answer { addresses, unresolved, is_last }) = resolver.answers.try_recv()
-        {
-            if is_last {
-                resolver.asked = false;
-            }
-            self.step(Input::Control(Control::UnresolvedSeeds(unresolved)));
-            self.step(Input::Control(Control::Seeds(addresses)));
-        }
+    /// The next answer of the resolver: the seeds that it has not found, and the addresses of the others.
+    pub(in crate::net) fn take_seeds(&mut self) -> Option<(UnresolvedSeeds, Vec<SocketAddr>)> {
+        let resolver = self.resolver.as_mut()?;
+        let Answer { addresses, unresolved, is_last } = resolver.answers.try_recv().ok()?;
+        resolver.asked &= !is_last;
+        Some((unresolved, addresses))
     }
 }
 

@@ -14,7 +14,6 @@ use crate::config::Configuration;
 use crate::engine::{LinkId, SendTo};
 use crate::net::log_limit::Said;
 use crate::net::reactor::Reactor;
-use crate::net::server::Server;
 use crate::types::{Millis, UnixMillis};
 
 /// Shortest time that connecting may take.
@@ -25,15 +24,19 @@ const MAX_PEER_OUTPUT: usize = 1024 * 1024;
 /// What carrying out the engine's wishes needs of the loop.
 #[derive(Clone, Copy)]
 pub(in crate::net) struct Carrier<'a> {
-    pub(in crate::net) registry: &'a Registry,
-    pub(in crate::net) config: &'a Configuration,
-    pub(in crate::net) now: UnixMillis,
+    pub(super) registry: &'a Registry,
+    pub(super) config: &'a Configuration,
+    pub(super) now: UnixMillis,
 }
 
 impl<'a> Carrier<'a> {
     #[inline]
     pub(in crate::net) fn new(reactor: &'a Reactor, config: &'a Configuration) -> Carrier<'a> {
         Carrier { registry: reactor.registry(), config, now: reactor.now() }
+    }
+
+    pub(in crate::net) fn now(self) -> UnixMillis {
+        self.now
     }
 }
 
@@ -165,18 +168,16 @@ impl Peers {
     }
 }
 
-impl Server {
+impl Peers {
     /// Writes what is to be said on all links: one system call for each, most often.
-    pub(in crate::net) fn flush_links(&mut self) {
-        if self.reactor.ending().is_some()
-            || self.peers.lazy_until.is_some_and(|until| until <= self.reactor.now())
-        {
-            self.peers.wake_lazy();
+    pub(in crate::net) fn flush(&mut self, reactor: &Reactor) {
+        if reactor.ending().is_some() || self.lazy_until.is_some_and(|until| until <= reactor.now()) {
+            self.wake_lazy();
         }
-        for slot in std::mem::take(&mut self.peers.dirty) {
-            if let Some(link) = self.peers.links.get_mut(slot) {
+        for slot in std::mem::take(&mut self.dirty) {
+            if let Some(link) = self.links.get_mut(slot) {
                 link.dirty = false;
-                self.peers.write(slot, self.reactor.registry());
+                self.write(slot, reactor.registry());
             }
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::config::{Configuration, SetError, Setting, SettingSet};
-use crate::engine::internal::{Control, Input, Request};
+use crate::engine::internal::{Control, Input, Request, UnresolvedSeeds};
 use crate::engine::{Persistence, UsersChange};
 use crate::net::connections::client_budget;
 use crate::net::process::{self, os_text};
@@ -47,7 +47,7 @@ impl Server {
             }
             (b"resetstat", 2) => {
                 self.telemetry.reset_stats();
-                self.peers.traffic.reset();
+                self.peers.reset_stats();
                 self.connections.reply_ok(slot);
             }
             (b"rewrite", 2) => match self.config_rewrite() {
@@ -322,8 +322,10 @@ impl Server {
         Ok(())
     }
 
-    /// Reads the files with secrets, certificates and users at the start.
-    pub(in crate::net) fn read_files(&mut self) -> Result<(), String> {
+    /// Prepares the first iteration: tells the engine of the seeds, and reads the files with secrets, certificates and users.
+    pub(in crate::net) fn start(&mut self) -> Result<(), String> {
+        let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
+        self.step(Input::Control(Control::UnresolvedSeeds(UnresolvedSeeds { count, is_pending: count > 0 })));
         self.seal_links(&self.config.clone())?;
         self.load_certificates(&self.config.clone())?;
         self.security.open_audit_log(&self.config)?;
@@ -332,6 +334,14 @@ impl Server {
             self.submit_users(self.security.edits_of_aclfile(&self.engine, &self.config)?)?;
         }
         self.security.warn_of_earlier_categories();
+        self.follow_barrier();
+        self.open_http();
+        Ok(())
+    }
+
+    fn seal_links(&mut self, config: &Configuration) -> Result<(), String> {
+        self.peers.seal_links(config, self.reactor.registry())?;
+        self.step(Input::Control(Control::BusClosed(self.peers.is_closed())));
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use mio::Events;
 use super::allocator::Slack;
 use super::connections::{Closing, Connections, Guard, client_budget};
 use super::http::Mailbox;
-use super::peers::{self, BusListener, Peers, Resolver};
+use super::peers::{Carrier, Peers};
 use super::reactor::tokens::Source;
 use super::reactor::{Ending, Reactor, Signal};
 use super::security::Security;
@@ -39,8 +39,6 @@ pub(in crate::net) use step::Requester;
 pub(crate) struct Server {
     pub(in crate::net) reactor: Reactor,
     pub(in crate::net) listeners: Vec<Listener>,
-    pub(in crate::net) bus_listeners: Vec<BusListener>,
-    pub(in crate::net) resolver: Option<Resolver>,
     pub(in crate::net) engine: Engine,
     pub(in crate::net) effects: Effects,
     pub(in crate::net) connections: Connections,
@@ -56,8 +54,6 @@ pub(crate) struct Server {
     /// What encrypted connections share, if they are served.
     pub(in crate::net) tls: Option<Rc<Acceptor>>,
 
-    /// Whether other nodes can connect.
-    pub(in crate::net) hears_peers: bool,
     /// Read buffer that all connections share: an idle connection holds none.
     pub(in crate::net) scratch: Box<[u8]>,
     /// Requests about jobs and queues are held back until then (CLIENT PAUSE).
@@ -89,8 +85,7 @@ const MEMORY_REPORT: Millis = Millis(100);
 pub(crate) struct Parts {
     pub(crate) reactor: Reactor,
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) bus_listeners: Vec<BusListener>,
-    pub(crate) resolver: Option<Resolver>,
+    pub(crate) peers: Peers,
     pub(crate) engine: Engine,
     pub(crate) config: Configuration,
     pub(crate) commands: CommandTable,
@@ -106,23 +101,18 @@ impl Server {
         for (offset, listener) in parts.listeners.iter_mut().enumerate() {
             listener.register(parts.reactor.registry(), tokens::listener(offset))?;
         }
-        let hears_peers = !parts.storage.is_loading();
-        if hears_peers {
-            peers::register(&mut parts.bus_listeners, parts.reactor.registry(), tokens::bus_listener)?;
+        if !parts.storage.is_loading() {
+            parts.peers.listen(parts.reactor.registry())?;
         }
         let now = parts.reactor.now();
-        let mut bus = Peers::new(now);
-        bus.note_restore(&parts.config);
-        bus.members.update(&parts.engine.stored().node_table());
         Ok(Server {
             reactor: parts.reactor,
             listeners: parts.listeners,
-            bus_listeners: parts.bus_listeners,
-            resolver: parts.resolver,
+
             engine: parts.engine,
             effects: Effects::new().with_reply_limit(client_budget(&parts.config)),
             connections: Connections::default(),
-            peers: bus,
+            peers: parts.peers,
 
             storage: parts.storage,
             telemetry: parts.operator,
@@ -132,7 +122,7 @@ impl Server {
             tls: parts.tls,
 
             config: parts.config,
-            hears_peers,
+
             scratch: vec![0; READ_BUFFER].into_boxed_slice(),
             paused_until: None,
             holds_clients: false,
@@ -172,17 +162,22 @@ impl Server {
         self.advance();
         self.read_encrypted_again();
         let resumed = std::mem::take(&mut self.connections.resume);
-        let resumed_links = self.take_resumed_links();
+        let resumed_links = self.peers.take_resumed_links();
         for event in events {
             self.event(event);
         }
         self.go_on(resumed);
-        self.go_on_with_links(resumed_links);
+        self.peers.accept_waiting(Carrier::new(&self.reactor, &self.config));
+        for slot in resumed_links {
+            if self.peers.resume(slot) {
+                self.serve_link(slot);
+            }
+        }
         if !self.reactor.is_catching_up() {
             self.watch_links();
         }
         self.continue_lookups();
-        self.look_for_seeds();
+        self.peers.look_for_seeds(&self.engine, self.reactor.now());
         if self.security.watch_certificates(&self.config, &mut self.peers, &self.reactor) {
             self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
         }
@@ -219,7 +214,6 @@ impl Server {
             self.paused_until,
             housekeeping,
             self.peers.next_deadline(),
-            self.resolver.as_ref().and_then(Resolver::next_deadline),
             self.storage.next_deadline(&self.engine),
             self.security.next_deadline(&self.config),
         ];
@@ -265,11 +259,16 @@ impl Server {
             Source::Client(slot) => self.client_event(slot, event),
             Source::Link(slot) => self.link_event(slot, event),
             Source::Listener(offset) => self.accept(offset),
-            Source::BusListener(offset) => self.accept_peers(offset),
+            Source::BusListener(offset) => {
+                self.peers.accept(offset, Carrier::new(&self.reactor, &self.config))
+            }
             Source::Signal(offset) => self.signal(offset),
             Source::Waker => {
                 self.http.iter_mut().for_each(Mailbox::woken);
-                self.seeds_found();
+                while let Some((unresolved, addresses)) = self.peers.take_seeds() {
+                    self.step(Input::Control(Control::UnresolvedSeeds(unresolved)));
+                    self.step(Input::Control(Control::Seeds(addresses)));
+                }
                 self.disk_event();
             }
         }
@@ -336,14 +335,14 @@ impl Server {
         if let Err(slots) = self.storage.sync_nodes_file(&self.engine, self.reactor.now()) {
             slots.into_iter().for_each(|slot| self.connections.close(slot, Closing::Now));
         }
-        self.flush_links();
+        self.peers.flush(&self.reactor);
         while !self.connections.dirty.is_empty() {
             for slot in std::mem::take(&mut self.connections.dirty) {
                 self.flush(slot);
             }
         }
         // What closing clients made the engine say.
-        self.flush_links();
+        self.peers.flush(&self.reactor);
         self.connections.recycle_slots();
         self.peers.recycle_slots();
     }

@@ -2,15 +2,21 @@
 
 use super::Server;
 use crate::acl::Right;
-use crate::bus::internal::Durability;
+use crate::bus::internal::{Durability, Message};
+use crate::bus::{Header, Notice};
 use crate::config::Setting;
 use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, Request, SpillInput};
-use crate::engine::{ClientId, Persistence};
+use crate::engine::{ClientId, Persistence, Via};
 use crate::net::connections::Cause;
-use crate::net::peers::{self, Carrier};
-use crate::net::reactor::tokens;
+use crate::net::peers::Carrier;
 use crate::net::security::filter;
 use crate::net::storage::AofError;
+use crate::types::JobId;
+
+/// How many messages a row of policies counts as.
+const CHANGE_COST: usize = 8;
+/// Most notices that the engine takes in at once. Their jobs and effects must stay in the processor's first cache.
+const NOTICES_AT_ONCE: usize = 64;
 
 /// The client whose request a step runs.
 #[derive(Clone, Copy)]
@@ -78,7 +84,7 @@ impl Server {
                     self.connections.reply_hello(
                         *client,
                         (me, nodes),
-                        &self.peers.members,
+                        self.peers.members(),
                         &self.config,
                         cause,
                     );
@@ -130,7 +136,7 @@ impl Server {
                     let saved = self.storage.store_nodes(conf, &self.engine, self.reactor.now());
                     cause.requester.into_iter().for_each(|slot| self.storage.await_nodes_sync(slot));
                     if !conf.nodes.is_empty() {
-                        self.peers.members.update(conf);
+                        self.peers.update_members(conf);
                     }
                     (has_saved, unsaved) = (true, saved.err().or(unsaved));
                 }
@@ -225,10 +231,7 @@ impl Server {
         let has_lost_records =
             self.storage.finish_loading(&mut self.engine, &self.config, &mut self.reactor)?;
         self.connections.set_time(self.reactor.now());
-        if !std::mem::replace(&mut self.hears_peers, true) {
-            peers::register(&mut self.bus_listeners, self.reactor.registry(), tokens::bus_listener)
-                .map_err(AofError::Io)?;
-        }
+        self.peers.listen(self.reactor.registry()).map_err(AofError::Io)?;
         if self.config.appendonly {
             self.step(Input::Control(Control::Persist(Persistence::On)));
         }
@@ -269,5 +272,114 @@ impl Server {
     /// Tells the engine that nobody waits for these requests any more.
     pub(in crate::net) fn cancel(&mut self, requests: Vec<ClientId>) {
         requests.into_iter().for_each(|client| self.step(Input::ClientGone { client }));
+    }
+
+    pub(super) fn link_event(&mut self, slot: u32, event: &mio::event::Event) {
+        if self.peers.is_connecting(slot) {
+            let Some(link) = self.peers.finish_connecting(slot, self.reactor.registry()) else { return };
+            self.step(Input::LinkUp { link });
+        }
+        if self.peers.take_event(slot, event) {
+            self.serve_link(slot);
+        }
+    }
+
+    /// Hands what a link brings to the engine, until it is drained or has used its budget.
+    pub(super) fn serve_link(&mut self, slot: u32) {
+        let Some(mut reading) = self.peers.begin_reading(slot) else { return };
+        loop {
+            while let Some((via, frame)) =
+                self.peers.next_frame(&mut reading, Carrier::new(&self.reactor, &self.config))
+            {
+                let before = self.engine.effort();
+                let is_admitted =
+                    self.peers.admit_frame(slot, frame, Carrier::new(&self.reactor, &self.config));
+                let messages = if is_admitted { self.deliver_frame(slot, via, frame) } else { 0 };
+                self.peers.charge(&mut reading, messages + self.engine.effort().since(before));
+            }
+            if !self.peers.read_more(&mut reading, Carrier::new(&self.reactor, &self.config)) {
+                break;
+            }
+        }
+        if self.security.has_stale_users(&self.engine) {
+            self.adopt_users();
+        }
+        self.peers.end_reading(reading, Carrier::new(&self.reactor, &self.config));
+    }
+
+    /// Hands the messages of one frame to the engine. Returns what they count against the link's budget.
+    fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
+        let by = Carrier::new(&self.reactor, &self.config);
+        let Some((header, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, by) else {
+            return 0;
+        };
+        let (mut count, mut notices) = (0, self.peers.take_notice_buffer());
+        for message in messages {
+            match message {
+                Ok(Message::Notice { job, notice }) => {
+                    self.peers.count_message();
+                    notices.push((job, notice));
+                    if notices.len() >= NOTICES_AT_ONCE {
+                        self.deliver_notices(&header, &mut notices);
+                    }
+                }
+                Ok(message) => {
+                    self.deliver_notices(&header, &mut notices);
+                    self.peers.count_message();
+                    if matches!((via, &message), (Via::Own(_), Message::Pong { .. }))
+                        && !self.peers.take_pong(
+                            slot,
+                            &header,
+                            frame,
+                            Carrier::new(&self.reactor, &self.config),
+                        )
+                    {
+                        break;
+                    }
+                    if let Message::Policies { rows } = &message {
+                        count += rows.len() * CHANGE_COST;
+                    }
+                    if Server::requests_report(&message) {
+                        self.send_report(Input::Message { via, header: &header, message });
+                    } else {
+                        self.step(Input::Message { via, header: &header, message });
+                    }
+                }
+                Err(error) => self.peers.drop_frame(slot, error, Carrier::new(&self.reactor, &self.config)),
+            }
+            count += 1;
+            // What a node says on a link that the engine has just given up is not heard.
+            if !self.peers.has_link(slot) {
+                break;
+            }
+        }
+        self.deliver_notices(&header, &mut notices);
+        self.peers.return_notice_buffer(notices);
+        count
+    }
+
+    #[inline]
+    fn deliver_notices(&mut self, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
+        if !notices.is_empty() {
+            self.step(Input::Notices { sender: &header.sender, notices });
+            notices.clear();
+        }
+    }
+
+    /// Closes links that have timed out, decides held ones, and tells the engine which have ended.
+    pub(super) fn watch_links(&mut self) {
+        self.peers.check_links(Carrier::new(&self.reactor, &self.config));
+        for slot in self.peers.take_held_links(self.reactor.now()) {
+            if let Some((via, frame)) =
+                self.peers.review_claim(slot, &self.engine, Carrier::new(&self.reactor, &self.config))
+            {
+                self.deliver_frame(slot, via, &frame);
+            }
+        }
+        // Those that end meanwhile wait for the next iteration.
+        for _ in 0..self.peers.lost_links() {
+            let Some(input) = self.peers.take_lost_link() else { return };
+            self.step(input);
+        }
     }
 }

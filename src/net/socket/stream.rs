@@ -163,3 +163,14 @@ impl Write for Stream {
         }
     }
 }
+
+/// How a read ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ReadEnd {
+    /// There may be more.
+    More,
+    /// Nothing more for now.
+    Drained,
+    /// The other end closed its side.
+    Eof,
+}

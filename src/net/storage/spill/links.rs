@@ -103,8 +103,8 @@ impl Storage {
                 }
             }
             let Some(first) = queue.front() else { return false };
-            let is_broken =
-                first.since + PATIENCE <= by.now || first.bodies.iter().any(|body| body.failure().is_some());
+            let is_broken = first.since + PATIENCE <= by.now()
+                || first.bodies.iter().any(|body| body.failure().is_some());
             if is_broken {
                 peers.close_link(*link, by);
                 broken.push(*link);
