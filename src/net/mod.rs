@@ -4,6 +4,7 @@
 //! commands that need connections or the process. It decides nothing about jobs.
 
 mod allocator;
+mod config_file;
 mod connections;
 mod durable;
 mod http;
@@ -37,6 +38,7 @@ use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
 use crate::engine::Seed;
 use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
+use config_file::ConfigFile;
 use peers::{BusListener, Peers, Resolver};
 use reactor::{Ending, Reactor, Signals, tokens};
 use security::{certificates, secrets};
@@ -233,9 +235,20 @@ fn assemble(
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, waker).map_err(ServeError::Listen)?;
     let storage = Storage::open(nodes_file, &config, now).map_err(ServeError::Aof)?;
-    let mut operator = Telemetry::new(&config, now, log, run_id);
-    operator.config_path = config_path;
-    Ok(Parts { reactor, listeners, peers, engine, config, commands, storage, operator, http, tls })
+    let (telemetry, config_file) = (Telemetry::new(&config, now, log, run_id), ConfigFile::new(config_path));
+    Ok(Parts {
+        reactor,
+        listeners,
+        peers,
+        engine,
+        config,
+        commands,
+        storage,
+        telemetry,
+        config_file,
+        http,
+        tls,
+    })
 }
 
 /// Refuses what leaves nothing to listen on, for clients or for the other nodes.
@@ -309,11 +322,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
     {
         tracing::warn!(%error, path = %path.display(), "cannot write the pid file");
     }
-    if !server.storage.is_loading() {
-        announce(&server);
-    } else {
-        notify::tell(notify::State::Loading);
-    }
+    server.announce();
     let ending = server.run().map_err(|error| match error {
         RunError::Loop(error) => ServeError::Loop(error),
         RunError::Aof(error) => ServeError::Aof(error),
@@ -342,35 +351,6 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
         Ending::Restart(delay) => Err(start_again(delay, start_dir)),
         _ => Ok(ExitCode::SUCCESS),
     }
-}
-
-fn announce(server: &Server) {
-    tracing::info!("Server started, Disque version {}", env!("CARGO_PKG_VERSION"));
-    if let Some(port) = server.config.bus_port() {
-        tracing::info!("Other nodes reach this one on port {port}");
-    }
-    if server.config.port != 0 {
-        tracing::info!("The server is now ready to accept connections on port {}", server.config.port);
-    }
-    if server.config.tls_port != 0 {
-        tracing::info!("Encrypted connections are accepted on port {}", server.config.tls_port);
-    }
-    if server.config.client_port() != 0
-        && server.config.refuses_other_machines()
-        && server.security.users().is_open(None)
-    {
-        tracing::info!(
-            "Clients of other machines are refused until there is a password or an address to listen on: set requirepass, \
-             bind, or protected-mode no"
-        );
-    }
-    if server.config.http_port != 0 {
-        tracing::info!("HTTP is served on port {}", server.config.http_port);
-    }
-    if let Some(path) = &server.config.unixsocket {
-        tracing::info!("The server is now ready to accept connections at {}", path.display());
-    }
-    notify::tell(notify::State::Ready);
 }
 
 /// Becomes a new run of the same program, with the same arguments, which may hold relative paths, and the same

@@ -157,7 +157,7 @@ impl Server {
         client.read_closed |= end == ReadEnd::Eof;
         client.last_interaction = self.reactor.now();
         budget.bytes = budget.bytes.saturating_sub(n);
-        self.telemetry.traffic.count_input(n);
+        self.telemetry.traffic().count_input(n);
         if n == 0 {
             return false;
         }

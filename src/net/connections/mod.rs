@@ -18,10 +18,11 @@ use super::peers::Members;
 use super::socket::stream::Stream;
 use super::storage::Hold;
 use crate::acl::User;
+use crate::admin::ClientFacts;
 use crate::command::internal::{CommandSpec, encode_reply};
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
 use crate::config::Configuration;
-use crate::engine::internal::{Effects, Reply};
+use crate::engine::internal::{Effects, Engine, Reply};
 use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
@@ -403,6 +404,24 @@ impl Connections {
         if !client.is_blocked() {
             client.end_skip();
             self.mark_resume(slot);
+        }
+    }
+
+    /// What INFO tells.
+    pub(in crate::net) fn facts(
+        &self,
+        engine: &Engine,
+        config: &Configuration,
+        paused_until: Option<UnixMillis>,
+    ) -> ClientFacts {
+        let clients = || self.iter().map(|(_, client)| client);
+        ClientFacts {
+            connected: self.len() as u64,
+            longest_output_list: clients().map(|client| client.output.blocks() as u64).max().unwrap_or(0),
+            biggest_input_buf: clients().map(|client| client.input.capacity() as u64).max().unwrap_or(0),
+            blocked: engine.blocked_count() as u64,
+            maxclients: u64::from(config.maxclients),
+            paused_ms: paused_until.map_or(0, |until| until.since(self.now).0),
         }
     }
 }

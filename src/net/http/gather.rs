@@ -8,7 +8,7 @@ use super::health::Condition;
 use super::mailbox::Unavailable;
 use super::{App, policy};
 use crate::admin::internal::MetricsSource;
-use crate::admin::{self, CpuFacts, MemoryFacts, NodeCounts, ProcessFacts, QueueMetrics, ServerFacts};
+use crate::admin::{self, CpuFacts, NodeCounts, ProcessFacts, QueueMetrics};
 use crate::bus::{NodeFlags, NodesConf};
 use crate::engine::QueueFacts;
 use crate::net::process;
@@ -58,7 +58,7 @@ impl App {
     pub(super) async fn metrics(&self) -> Result<String, Unavailable> {
         let _permit = self.metrics_scans.acquire().await;
         let (mut text, started_ms) =
-            self.event_loop.call(|server| (server.node_metrics(), server.telemetry.started.0)).await?;
+            self.event_loop.call(|server| (server.node_metrics(), server.telemetry.started().0)).await?;
         text.push_str(&admin::process_metrics(&process_facts(started_ms)));
         let (queues, now) = match self.local_queues().await {
             Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
@@ -127,18 +127,9 @@ fn process_facts(started_ms: u64) -> ProcessFacts {
 
 impl Server {
     fn node_metrics(&mut self) -> String {
-        self.telemetry.traffic.turn(self.reactor.now());
-        let used = self.engine.memory_use().total();
-        self.telemetry.saw_memory(used);
+        self.telemetry.refresh(&self.engine, self.reactor.now());
         let http = self.http.as_ref().expect("calls come from the mailbox").statistics();
-        let mut info = self.counts();
-        info.server = ServerFacts { started: self.telemetry.started, ..ServerFacts::default() };
-        info.memory = MemoryFacts {
-            used,
-            peak: self.telemetry.used_memory_peak,
-            maxmemory: self.config.maxmemory.0,
-            ..MemoryFacts::default()
-        };
+        let mut info = self.info_source();
         info.cpu = CpuFacts::default();
         let nodes = node_counts(&self.engine.known_nodes());
         admin::internal::node_metrics(&MetricsSource {
@@ -155,14 +146,14 @@ impl Server {
         let aof = self.storage.aof_facts(self.reactor.now());
         Overview {
             now: self.reactor.now(),
-            started: self.telemetry.started,
+            started: self.telemetry.started(),
             jobs: self.engine.job_counts(),
             queues: self.engine.queue_count() as u64,
             clients: self.connections.len() as u64,
             blocked: self.engine.blocked_count() as u64,
             memory_used: self.engine.memory_use().total(),
             memory_max: self.config.maxmemory.0,
-            commands: self.telemetry.traffic.commands(),
+            commands: self.telemetry.commands_run(),
             aof_enabled: self.storage.has_aof(),
             aof_bytes: aof.details.current_size,
             condition: self.condition(),

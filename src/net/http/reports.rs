@@ -157,7 +157,7 @@ impl Server {
         match report {
             Report::Node => json!({
                 "version": env!("CARGO_PKG_VERSION"),
-                "uptime": self.reactor.now().since(self.telemetry.started).0,
+                "uptime": self.reactor.now().since(self.telemetry.started()).0,
                 "memory": { "used": self.engine.memory_use().total(), "max": self.config.maxmemory.0 },
                 "jobs": self.engine.job_count(),
                 "clients": self.connections.len(),

@@ -1,18 +1,18 @@
 //! CONFIG: telling, changing and storing the parameters.
 
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
+use crate::admin::internal::InfoSource;
 use crate::config::{Configuration, SetError, Setting, SettingSet};
 use crate::engine::internal::{Control, Input, Request, UnresolvedSeeds};
 use crate::engine::{Persistence, UsersChange};
 use crate::net::connections::client_budget;
 use crate::net::process::{self, os_text};
+use crate::net::secrets;
 use crate::net::security::AclChange;
 use crate::net::server::Server;
 use crate::net::storage::{AofError, Purpose};
-use crate::net::{durable, secrets};
+use crate::net::telemetry::OwnerStats;
 use crate::resp::Value;
 use crate::types::Args;
 
@@ -50,7 +50,7 @@ impl Server {
                 self.peers.reset_stats();
                 self.connections.reply_ok(slot);
             }
-            (b"rewrite", 2) => match self.config_rewrite() {
+            (b"rewrite", 2) => match self.config_file.rewrite(&self.config) {
                 Ok(()) => self.connections.reply_ok(slot),
                 Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
             },
@@ -90,7 +90,7 @@ impl Server {
         let engine = changed.engine();
         let tell_engine = engine != self.config.engine();
         self.config = changed;
-        self.telemetry.changed.insert(parameter);
+        self.config_file.note_change(parameter);
         self.telemetry.configure(&self.config);
         self.security.configure(&self.config, &mut self.connections);
         self.guard.budget = client_budget(&self.config);
@@ -122,7 +122,7 @@ impl Server {
             },
             Setting::AppendOnly => self.switch_file(changed),
             Setting::LogLevel => {
-                self.telemetry.log.set_level(changed.loglevel);
+                self.telemetry.log().set_level(changed.loglevel);
                 Ok(())
             }
             _ => Ok(()),
@@ -138,29 +138,6 @@ impl Server {
             tracing::error!(%error, "the append-only file cannot be turned on");
             SetError::AppendOnly
         })
-    }
-
-    pub(in crate::net) fn config_rewrite(&mut self) -> Result<(), String> {
-        let Some(path) = self.telemetry.config_path.clone() else {
-            return Err("The server is running without a config file".to_owned());
-        };
-        self.rewrite_file(&path).map_err(|error| {
-            tracing::warn!(%error, path = %path.display(), "CONFIG REWRITE failed");
-            format!("Rewriting config file: {}", os_text(&error))
-        })?;
-        tracing::info!("CONFIG REWRITE executed with success.");
-        Ok(())
-    }
-
-    fn rewrite_file(&self, path: &Path) -> io::Result<()> {
-        let old = match std::fs::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            read => read?,
-        };
-        // A file that cannot be decoded is not rewritten.
-        crate::types::text::decode(&old)?;
-        let new = self.config.rewrite(&old, self.telemetry.changed);
-        if new == old { Ok(()) } else { durable::update(path, &new) }
     }
 
     fn turn_on_aof(&mut self, purpose: Purpose) -> Result<(), AofError> {
@@ -234,7 +211,7 @@ impl Server {
 
     /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
     pub(in crate::net) fn read_files_again(&mut self) {
-        match self.telemetry.log.reopen() {
+        match self.telemetry.log().reopen() {
             Ok(()) => tracing::info!("log file opened again"),
             Err(error) => tracing::error!(%error, "cannot open the log file again"),
         }
@@ -343,5 +320,28 @@ impl Server {
         self.peers.seal_links(config, self.reactor.registry())?;
         self.step(Input::Control(Control::BusClosed(self.peers.is_closed())));
         Ok(())
+    }
+
+    pub(in crate::net) fn info(&mut self, args: &Args<'_>) -> Value {
+        self.telemetry.refresh(&self.engine, self.reactor.now());
+        self.telemetry.info(
+            self.info_source(),
+            args,
+            &self.config,
+            self.config_file.path(),
+            self.connections.held(),
+        )
+    }
+
+    pub(in crate::net) fn info_source(&self) -> InfoSource<'_> {
+        let (engine, config, now) = (&self.engine, &self.config, self.reactor.now());
+        let owners = OwnerStats {
+            clients: self.connections.facts(engine, config, self.paused_until),
+            bus: self.peers.facts(),
+            loading: self.storage.loading(),
+            aof: self.storage.aof_facts(now),
+            spill: self.storage.spill_facts(engine, config),
+        };
+        self.telemetry.info_source(owners, engine, config, now)
     }
 }

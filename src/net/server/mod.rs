@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use mio::Events;
 
 use super::allocator::Slack;
+use super::config_file::ConfigFile;
 use super::connections::{Closing, Connections, Guard, client_budget};
 use super::http::Mailbox;
 use super::peers::{Carrier, Peers};
@@ -24,7 +25,7 @@ use super::security::Security;
 use super::socket::listener::Listener;
 use super::socket::tls::Acceptor;
 use super::storage::{Aof, AofError, Storage};
-use super::telemetry::Telemetry;
+use super::telemetry::{Telemetry, notify};
 use super::tokens;
 use crate::command::internal::CommandTable;
 use crate::config::Configuration;
@@ -44,6 +45,8 @@ pub(crate) struct Server {
     pub(in crate::net) connections: Connections,
     pub(in crate::net) peers: Peers,
     pub(in crate::net) config: Configuration,
+    pub(in crate::net) config_file: ConfigFile,
+    pub(in crate::net) accept_again: Vec<usize>,
 
     pub(in crate::net) storage: Storage,
     pub(in crate::net) telemetry: Telemetry,
@@ -61,7 +64,6 @@ pub(crate) struct Server {
     /// The start barrier was closed when it was last looked at.
     pub(in crate::net) holds_clients: bool,
     next_housekeeping: UnixMillis,
-    next_memory_report: UnixMillis,
     pub(in crate::net) slack: Slack,
 }
 
@@ -78,8 +80,6 @@ pub(in crate::net) const READ_BUFFER: usize = 64 * 1024;
 const EVENTS: usize = 256;
 /// How often idle clients and soft limits are looked at, if there is anything to look at.
 const HOUSEKEEPING: Millis = Millis(1000);
-/// How often the engine is told what the connections hold.
-const MEMORY_REPORT: Millis = Millis(100);
 
 /// What the server is made of; see `net::start`.
 pub(crate) struct Parts {
@@ -88,9 +88,10 @@ pub(crate) struct Parts {
     pub(crate) peers: Peers,
     pub(crate) engine: Engine,
     pub(crate) config: Configuration,
+    pub(crate) config_file: ConfigFile,
     pub(crate) commands: CommandTable,
     pub(crate) storage: Storage,
-    pub(crate) operator: Telemetry,
+    pub(crate) telemetry: Telemetry,
     pub(crate) http: Option<Mailbox>,
 
     pub(crate) tls: Option<Rc<Acceptor>>,
@@ -115,19 +116,21 @@ impl Server {
             peers: parts.peers,
 
             storage: parts.storage,
-            telemetry: parts.operator,
+            telemetry: parts.telemetry,
             http: parts.http,
             guard: Guard::new(&parts.config),
             security: Security::new(parts.commands, parts.tls.clone()),
             tls: parts.tls,
 
             config: parts.config,
+            config_file: parts.config_file,
+            accept_again: Vec::new(),
 
             scratch: vec![0; READ_BUFFER].into_boxed_slice(),
             paused_until: None,
             holds_clients: false,
             next_housekeeping: now,
-            next_memory_report: now,
+
             slack: Slack::default(),
         })
     }
@@ -143,7 +146,7 @@ impl Server {
                 result => result.map_err(RunError::Loop)?,
             }
             self.connections.set_time(self.reactor.now());
-            self.telemetry.traffic.turn(self.reactor.now());
+            self.telemetry.traffic().turn(self.reactor.now());
             self.turn(&events);
             self.continue_loading().map_err(RunError::Aof)?;
             self.telemetry.turn_ended(self.reactor.clock().since_tick());
@@ -318,7 +321,7 @@ impl Server {
 
     /// Goes on with clients that ran out of budget in the turn before, or were unblocked with requests pending.
     fn go_on(&mut self, resumed: Vec<u32>) {
-        for offset in std::mem::take(&mut self.telemetry.accept_again) {
+        for offset in std::mem::take(&mut self.accept_again) {
             self.accept(offset);
         }
         for slot in resumed {
@@ -364,7 +367,7 @@ impl Server {
                 if written > 0 {
                     client.handed.wrote(written);
                     client.last_interaction = self.reactor.now();
-                    self.telemetry.traffic.count_output(written);
+                    self.telemetry.traffic().count_output(written);
                 }
                 let done = client.output.is_empty() && !client.stream.has_unsent();
                 let unread = client.output.next_spilled();
@@ -417,8 +420,7 @@ impl Server {
         if self.storage.next_rewrite().is_some_and(|at| at <= self.reactor.now()) {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
-        if self.reactor.now() >= self.next_memory_report {
-            self.next_memory_report = self.reactor.now() + MEMORY_REPORT;
+        if self.telemetry.is_memory_report_due(self.reactor.now()) {
             self.connections.slots().into_iter().for_each(|slot| self.connections.count_held(slot));
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
             self.telemetry.saw_memory(self.engine.memory_use().total());
@@ -439,6 +441,15 @@ impl Server {
             } else if !client.output.is_empty() {
                 self.check_output_limit(slot);
             }
+        }
+    }
+
+    /// Tells the log and the service manager whether the server is ready.
+    pub(in crate::net) fn announce(&self) {
+        if self.storage.is_loading() {
+            notify::tell(notify::State::Loading);
+        } else {
+            notify::ready(&self.config, self.security.users().is_open(None));
         }
     }
 }

@@ -241,7 +241,7 @@ impl Server {
             self.step(Input::Control(Control::RecordsLost));
         }
         self.follow_barrier();
-        crate::net::announce(self);
+        self.announce();
         Ok(())
     }
 
@@ -251,10 +251,8 @@ impl Server {
             return;
         }
         self.config.aof_enqueue_jobs_once = false;
-        self.telemetry.changed.insert(Setting::AofEnqueueJobsOnce);
-        if self.telemetry.config_path.is_some()
-            && let Err(error) = self.config_rewrite()
-        {
+        self.config_file.note_change(Setting::AofEnqueueJobsOnce);
+        if let Err(error) = self.config_file.keep_changes(&self.config) {
             tracing::error!(error, "aof-enqueue-jobs-once could not be turned off in the configuration file");
         }
     }

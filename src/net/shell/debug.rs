@@ -6,7 +6,6 @@ use crate::command::internal::integer;
 use crate::engine::internal::Request;
 use crate::net::reactor::Ending;
 use crate::net::server::{Requester, Server};
-use crate::resp::Value;
 use crate::types::{Args, Millis};
 
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
@@ -26,12 +25,11 @@ impl Server {
                 }
             },
             (b"loop-histogram", 2) => {
-                let rows = self.telemetry.turns.render();
+                let rows = self.telemetry.loop_histogram();
                 self.connections.reply(slot, rows);
             }
             (b"loop-cpu", 2) => {
-                let micros = self.telemetry.loop_cpu.take_longest().as_micros();
-                self.connections.reply(slot, Value::Int(micros as i64));
+                self.connections.reply(slot, self.telemetry.take_loop_cpu());
             }
             (b"restart", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::Restart),
             (b"crash-and-recover", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::CrashAndRestart),
@@ -71,15 +69,12 @@ impl Server {
     fn debug_restart(&mut self, slot: u32, delay: Option<&[u8]>, ending: fn(Millis) -> Ending) {
         match delay.map_or(Ok(0), integer) {
             Ok(delay) => match ending(Millis(delay.max(0) as u64)) {
-                Ending::Restart(_) if !self.keep_config() => self.connections.refuse(slot, CANNOT_RESTART),
+                Ending::Restart(_) if self.config_file.keep_changes(&self.config).is_err() => {
+                    self.connections.refuse(slot, CANNOT_RESTART)
+                }
                 ending => self.end(slot, ending),
             },
             Err(error) => self.connections.refuse(slot, &error.text()),
         }
-    }
-
-    /// What was set at run time is to hold after a restart, if there is a file to write it to.
-    fn keep_config(&mut self) -> bool {
-        self.telemetry.config_path.is_none() || self.config_rewrite().is_ok()
     }
 }

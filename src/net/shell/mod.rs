@@ -40,16 +40,19 @@ impl Server {
                     is_provisional,
                 );
             }
-            ShellCommand::Info => self.info(slot, &args),
+            ShellCommand::Info => {
+                let info = self.info(&args);
+                self.connections.reply(slot, info);
+            }
             ShellCommand::Config => self.config_command(slot, &args),
             ShellCommand::Client => self.client_command(slot, args),
             ShellCommand::Acl => self.acl_command(slot, &args),
             ShellCommand::Slowlog => {
-                let answer = self.telemetry.slowlog.answer(&args);
+                let answer = self.telemetry.slowlog_command(&args);
                 self.connections.reply(slot, answer);
             }
             ShellCommand::Latency => {
-                let answer = self.telemetry.latency.answer(&args, self.reactor.now());
+                let answer = self.telemetry.latency_command(&args, self.reactor.now());
                 self.connections.reply(slot, answer);
             }
             ShellCommand::Monitor => self.monitor(slot),

@@ -1,4 +1,4 @@
-//! What the loop keeps for operators: counters, the slow log, latency samples, the histogram of turns.
+//! What the server records for operators: counters, the slow log, latency samples, INFO and the log.
 
 mod info;
 mod logging;
@@ -10,29 +10,27 @@ use std::time::{Duration, Instant};
 use crate::admin::{CommandStats, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
 use crate::command::Flags;
 use crate::command::internal::{COMMANDS, CommandSpec};
-use crate::config::{Configuration, SettingSet};
-use crate::types::{Args, UnixMillis};
-pub(in crate::net) use logging::LogFile;
+use crate::config::Configuration;
+use crate::resp::Value;
+use crate::types::{Args, Millis, UnixMillis};
 use loop_cpu::LoopCpu;
 
-/// The books of one server.
+pub(in crate::net) use info::OwnerStats;
+pub(in crate::net) use logging::LogFile;
+
+/// The owner of the statistics and of the log.
 pub(crate) struct Telemetry {
-    pub(crate) stats: CommandStats,
-    pub(crate) traffic: Traffic,
-    pub(crate) slowlog: Slowlog,
-    pub(crate) latency: Latency,
-    pub(crate) turns: Histogram,
-    pub(in crate::net) loop_cpu: LoopCpu,
-    pub(crate) log: LogFile,
-    pub(crate) run_id: String,
-    pub(crate) started: UnixMillis,
-    pub(crate) unix_path: String,
-    pub(crate) config_path: Option<std::path::PathBuf>,
-    /// What was changed since the start, and CONFIG REWRITE is to write.
-    pub(crate) changed: SettingSet,
-    pub(crate) used_memory_peak: u64,
-    /// Listeners at which clients may be waiting although no more readiness will be reported.
-    pub(crate) accept_again: Vec<usize>,
+    stats: CommandStats,
+    traffic: Traffic,
+    slowlog: Slowlog,
+    latency: Latency,
+    turns: Histogram,
+    loop_cpu: LoopCpu,
+    log: LogFile,
+    run_id: String,
+    started: UnixMillis,
+    used_memory_peak: u64,
+    next_memory_report: UnixMillis,
     /// Whether each command must be timed: the thresholds are so low that a short command may be slow.
     time_all: bool,
     sample: u32,
@@ -53,12 +51,14 @@ pub(crate) enum Timing {
 const SAMPLE_PERIOD: u32 = 16;
 /// Thresholds below this, in microseconds, ask for every command to be timed.
 const SHORT_COMMAND_US: u64 = 1000;
+/// How often memory in use is sampled.
+const MEMORY_REPORT: Millis = Millis(100);
 /// A short command with more arguments than this is not short.
 const SHORT_COMMAND_ARGS: usize = 16;
 
 impl Telemetry {
     pub(crate) fn new(config: &Configuration, now: UnixMillis, log: LogFile, run_id: String) -> Telemetry {
-        let mut operator = Telemetry {
+        let mut telemetry = Telemetry {
             stats: CommandStats::new(COMMANDS.len()),
             traffic: Traffic::new(now),
             slowlog: Slowlog::new(slowlog_threshold(config), config.slowlog_max_len as usize),
@@ -68,17 +68,14 @@ impl Telemetry {
             log,
             run_id,
             started: now,
-            unix_path: config.unixsocket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
-            config_path: None,
-            changed: SettingSet::default(),
             used_memory_peak: 0,
+            next_memory_report: now,
 
-            accept_again: Vec::new(),
             time_all: false,
             sample: 0,
         };
-        operator.configure(config);
-        operator
+        telemetry.configure(config);
+        telemetry
     }
 
     /// Takes over the thresholds.
@@ -150,6 +147,51 @@ impl Telemetry {
         self.stats.reset();
         self.traffic.reset();
         self.turns.reset();
+    }
+
+    /// The counters of connections, commands and bytes.
+    #[inline]
+    pub(in crate::net) fn traffic(&mut self) -> &mut Traffic {
+        &mut self.traffic
+    }
+
+    pub(in crate::net) fn commands_run(&self) -> u64 {
+        self.traffic.commands()
+    }
+
+    pub(in crate::net) fn started(&self) -> UnixMillis {
+        self.started
+    }
+
+    pub(in crate::net) fn log(&self) -> &LogFile {
+        &self.log
+    }
+
+    /// True once in [`MEMORY_REPORT`].
+    pub(in crate::net) fn is_memory_report_due(&mut self, now: UnixMillis) -> bool {
+        let is_due = now >= self.next_memory_report;
+        if is_due {
+            self.next_memory_report = now + MEMORY_REPORT;
+        }
+        is_due
+    }
+
+    pub(in crate::net) fn slowlog_command(&mut self, args: &Args<'_>) -> Value {
+        self.slowlog.answer(args)
+    }
+
+    pub(in crate::net) fn latency_command(&mut self, args: &Args<'_>, now: UnixMillis) -> Value {
+        self.latency.answer(args, now)
+    }
+
+    /// DEBUG LOOP-HISTOGRAM.
+    pub(in crate::net) fn loop_histogram(&self) -> Value {
+        self.turns.render()
+    }
+
+    /// DEBUG LOOP-CPU.
+    pub(in crate::net) fn take_loop_cpu(&mut self) -> Value {
+        Value::Int(self.loop_cpu.take_longest().as_micros() as i64)
     }
 }
 

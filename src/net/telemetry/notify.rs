@@ -8,6 +8,8 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use crate::config::Configuration;
+
 /// What the service manager may be told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::net) enum State {
@@ -27,6 +29,33 @@ impl State {
             State::Stopping => "STOPPING=1\nSTATUS=Shutting down",
         }
     }
+}
+
+/// Logs where the server can be reached, and tells the service manager that it is ready.
+pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
+    tracing::info!("Server started, Disque version {}", env!("CARGO_PKG_VERSION"));
+    if let Some(port) = config.bus_port() {
+        tracing::info!("Other nodes reach this one on port {port}");
+    }
+    if config.port != 0 {
+        tracing::info!("The server is now ready to accept connections on port {}", config.port);
+    }
+    if config.tls_port != 0 {
+        tracing::info!("Encrypted connections are accepted on port {}", config.tls_port);
+    }
+    if config.client_port() != 0 && config.refuses_other_machines() && has_open_user {
+        tracing::info!(
+            "Clients of other machines are refused until there is a password or an address to listen on: set requirepass, \
+             bind, or protected-mode no"
+        );
+    }
+    if config.http_port != 0 {
+        tracing::info!("HTTP is served on port {}", config.http_port);
+    }
+    if let Some(path) = &config.unixsocket {
+        tracing::info!("The server is now ready to accept connections at {}", path.display());
+    }
+    tell(State::Ready);
 }
 
 /// Says how the server stands to whoever asked by `NOTIFY_SOCKET`. A manager that cannot be told is worth a line in
