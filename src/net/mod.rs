@@ -14,7 +14,7 @@ mod process;
 mod reactor;
 mod security;
 mod server;
-mod shell;
+
 mod socket;
 mod storage;
 mod telemetry;
@@ -39,9 +39,10 @@ use crate::engine::Seed;
 use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
 use config_file::ConfigFile;
+use connections::Connections;
 use peers::{BusListener, Peers, Resolver};
 use reactor::{Ending, Reactor, Signals, tokens};
-use security::{certificates, secrets};
+use security::{Security, certificates, secrets};
 use server::{Parts, RunError, Server};
 use socket::listener::{self, Listener};
 use socket::tls::Acceptor;
@@ -235,20 +236,10 @@ fn assemble(
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, waker).map_err(ServeError::Listen)?;
     let storage = Storage::open(nodes_file, &config, now).map_err(ServeError::Aof)?;
+    let security = Security::new(commands, tls.clone());
+    let connections = Connections::new(listeners, tls, &config, &reactor).map_err(ServeError::Loop)?;
     let (telemetry, config_file) = (Telemetry::new(&config, now, log, run_id), ConfigFile::new(config_path));
-    Ok(Parts {
-        reactor,
-        listeners,
-        peers,
-        engine,
-        config,
-        commands,
-        storage,
-        telemetry,
-        config_file,
-        http,
-        tls,
-    })
+    Ok(Parts { reactor, engine, config, config_file, connections, peers, storage, security, telemetry, http })
 }
 
 /// Refuses what leaves nothing to listen on, for clients or for the other nodes.
@@ -315,8 +306,8 @@ fn new_identity(random: &[u8; 40]) -> NodeId {
 
 fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError> {
     // Where they are now: `dir` may be changed while the server runs.
-    let pidfile = server.config.pidfile.as_ref().map(|path| server.config.path_of(path));
-    let unixsocket = server.config.unixsocket.as_ref().map(|path| server.config.path_of(path));
+    let pidfile = server.config().pidfile.as_ref().map(|path| server.config().path_of(path));
+    let unixsocket = server.config().unixsocket.as_ref().map(|path| server.config().path_of(path));
     if let Some(path) = &pidfile
         && let Err(error) = fs::write(path, format!("{}\n", std::process::id()))
     {

@@ -3,20 +3,28 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use mio::Registry;
+
+use super::Connections;
 use super::client::Closing;
+use crate::admin::Traffic;
+use crate::config::Configuration;
 use crate::net::reactor::tokens;
-use crate::net::server::Server;
 use crate::net::socket::stream::Stream;
 
 const ACCEPTS_PER_EVENT: usize = 1000;
 
-impl Server {
-    pub(in crate::net) fn accept(&mut self, offset: usize) {
+impl Connections {
+    pub(in crate::net) fn accept(
+        &mut self,
+        offset: usize,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) {
         for _ in 0..ACCEPTS_PER_EVENT {
-            match self.listeners[offset].accept(
-                &self.config.unixsocket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
-            ) {
-                Ok((stream, peer)) => _ = self.admit(stream, peer),
+            match self.listeners[offset].accept(&self.unix_path) {
+                Ok((stream, peer)) => _ = self.admit(stream, peer, registry, config, traffic),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -32,34 +40,51 @@ impl Server {
     }
 
     /// Takes in a connection, unless there are too many or it comes from where none may come. Returns its slot.
-    pub(in crate::net) fn admit(&mut self, mut stream: Stream, peer: String) -> Option<u32> {
-        if self.connections.len() >= self.config.maxclients as usize {
-            self.telemetry.traffic().count_rejected();
+    pub(in crate::net) fn admit(
+        &mut self,
+        mut stream: Stream,
+        peer: String,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) -> Option<u32> {
+        if self.len() >= config.maxclients as usize {
+            traffic.count_rejected();
             // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
             let _ = stream.write(b"-ERR max number of clients reached\r\n");
             return None;
         }
-        let is_open = self.security.is_open();
-        if is_open && self.config.refuses_other_machines() && stream.is_from_outside() {
-            self.telemetry.traffic().count_rejected();
+        if !self.demands_login && config.refuses_other_machines() && stream.is_from_outside() {
+            traffic.count_rejected();
             self.deny(stream, &peer);
             return None;
         }
-        let idle = Duration::from_secs(self.config.tcp_keepalive.0.0);
+        let idle = Duration::from_secs(config.tcp_keepalive.0.0);
         if !idle.is_zero()
             && let Err(error) = stream.keep_alive(idle)
         {
             tracing::debug!(%error, %peer, "cannot set keep-alive");
         }
         tracing::debug!(%peer, "Accepted");
-        self.telemetry.traffic().count_connection();
-        let slot = self.connections.insert(stream, peer, self.reactor.now());
-        let registered =
-            self.connections.acting(slot).stream.register(self.reactor.registry(), tokens::client(slot));
+        traffic.count_connection();
+        let slot = self.insert(stream, peer, self.now);
+        let registered = self.acting(slot).stream.register(registry, tokens::client(slot));
         if let Err(error) = registered {
             tracing::warn!(%error, "cannot watch a connection");
-            self.connections.close(slot, Closing::Now);
+            self.close(slot, Closing::Now);
         }
         Some(slot)
+    }
+
+    /// Accepts the connections that the previous iteration has left waiting.
+    pub(in crate::net) fn accept_waiting(
+        &mut self,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) {
+        for offset in std::mem::take(&mut self.accept_again) {
+            self.accept(offset, registry, config, traffic);
+        }
     }
 }

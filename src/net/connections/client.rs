@@ -391,6 +391,26 @@ impl Client {
             || self.about.transaction.is_some()
             || !self.about.executing.is_empty()
     }
+
+    /// The next request waits for the end of a pause.
+    pub(in crate::net) fn pause(&mut self) {
+        self.input_state = InputState::Paused;
+    }
+
+    #[inline]
+    pub(in crate::net) fn set_last_command(&mut self, spec: Option<&'static CommandSpec>) {
+        self.last_command = spec;
+    }
+
+    /// Whether it is between MULTI and EXEC.
+    #[inline]
+    pub(in crate::net) fn is_in_transaction(&self) -> bool {
+        self.about.transaction.is_some()
+    }
+
+    pub(in crate::net) fn protocol(&self) -> Protocol {
+        self.protocol
+    }
 }
 
 impl About {

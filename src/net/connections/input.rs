@@ -1,13 +1,15 @@
-//! Reading what a client sent and running it: so much in one turn, that nobody waits for one client's flood.
+//! Reads requests, within a budget per iteration, so that nobody waits for one client's flood.
+//!
+//! The event loop calls [`Connections::begin_reading`], then [`Connections::next_input`] and [`Connections::keep_rest`] around each
+//! run of requests, and at last [`Connections::end_reading`].
 
 use super::client::{Closing, InputState};
 use super::limits::STRANGER_HOLDS;
-use crate::command::internal::{CommandSpec, resolve};
-use crate::engine::Effort;
-use crate::net::server::{READ_BUFFER, Server};
+use super::{Action, Connections, READ_BUFFER};
+use crate::admin::Traffic;
+use crate::engine::{ClientId, Effort};
 use crate::net::socket::stream::ReadEnd;
-use crate::resp::{Next, RequestReader};
-use crate::types::Args;
+use crate::resp::RequestReader;
 use crate::types::limits::MAX_QUERY_BUFFER;
 
 /// Bytes of one large argument that are read in one turn.
@@ -25,122 +27,144 @@ const BUDGET_OUTPUT: usize = 1024 * 1024;
 /// How many jobs one client may be adding at a time.
 const MOST_AWAITED: usize = 1024;
 
-/// What one client may still do in this turn.
-struct Budget {
+/// What one client may still do in this iteration.
+pub(in crate::net) struct Budget {
     bytes: usize,
     effort: usize,
     /// The length at which its output has had its share.
     output: usize,
 }
 
+impl Budget {
+    /// Counts a request that has taken the engine so much effort.
+    #[inline]
+    pub(in crate::net) fn charge(&mut self, effort: usize) {
+        self.effort = self.effort.saturating_sub(effort.wrapping_add(REQUEST_EFFORT));
+    }
+}
+
 /// What became of a piece of input.
-enum Ran {
+pub(in crate::net) enum Ran {
     /// All requests in it were run; from `at` on, `keep` bytes are the beginning of one.
     NeedMore { at: usize, keep: usize },
     /// The client must not run more now; it goes on at `at`.
     Held { at: usize },
 }
 
-impl Server {
-    /// Runs what a client sent, and reads more, until it is drained, held or over its budget.
-    pub(in crate::net) fn serve(&mut self, slot: u32) {
-        if !self.go_on_executing(slot) {
-            return;
+/// Where the bytes are that run next.
+#[derive(Clone, Copy)]
+enum Origin {
+    /// In the client's buffer, since an earlier iteration.
+    Backlog,
+    /// In the client's buffer or in a large argument, to which a read has just added.
+    Appended { was_large: bool },
+    /// So many are in the shared buffer, from where they run without a copy.
+    Scratch(usize),
+}
+
+/// A connection while it is read. Its requests borrow from the buffers, so these are taken out of it.
+pub(in crate::net) struct Reading {
+    slot: u32,
+    reader: RequestReader,
+    input: Vec<u8>,
+    scratch: Box<[u8]>,
+    budget: Budget,
+    /// Set while there are bytes that have not been run.
+    origin: Option<Origin>,
+    is_held: bool,
+}
+
+impl Connections {
+    /// Takes the readiness of a client's socket.
+    pub(in crate::net) fn take_event(&mut self, slot: u32, event: &mio::event::Event) -> Action {
+        let Some(client) = self.get_mut(slot) else { return Action::Wait };
+        if client.is_draining() {
+            return self.drain(slot);
         }
-        let client = self.connections.acting(slot);
+        let is_readable = event.is_readable() || event.is_read_closed() || event.is_error();
+        client.readable |= is_readable;
+        // A read that drains the socket stops before it would see the end of file.
+        client.read_closed |= event.is_read_closed();
+        // One that is resumed gets its budget then.
+        let action = if is_readable && !client.resuming { Action::Serve } else { Action::Wait };
+        if event.is_writable() && (!client.output.is_empty() || client.stream.has_unsent()) {
+            self.mark_dirty(slot);
+        }
+        action
+    }
+
+    /// The clients that have input left from the previous iteration. Each must be passed to [`Connections::resume`].
+    pub(in crate::net) fn take_resumed(&mut self) -> Vec<u32> {
+        // TLS may hold bytes that their sockets will not report again.
+        for slot in self.tls.as_ref().map(|tls| tls.take_unread()).unwrap_or_default() {
+            if let Some(client) = self.get_mut(slot) {
+                client.readable = true;
+                self.mark_resume(slot);
+            }
+        }
+        std::mem::take(&mut self.resume)
+    }
+
+    pub(in crate::net) fn resume(&mut self, slot: u32) -> Action {
+        let Some(client) = self.get_mut(slot) else { return Action::Wait };
+        client.resuming = false;
+        Action::Serve
+    }
+
+    #[inline]
+    pub(in crate::net) fn begin_reading(&mut self, slot: u32) -> Reading {
+        let scratch = std::mem::take(&mut self.scratch);
+        let client = self.acting(slot);
         if !client.is_blocked() {
             client.input_state = InputState::Ready;
         }
-        let mut scratch = std::mem::take(&mut self.scratch);
-        let client = self.connections.acting(slot);
-        let mut reader = std::mem::take(&mut client.reader);
-        let mut input = std::mem::take(&mut client.input);
-        let output = client.output.len() + BUDGET_OUTPUT;
-        let mut budget = Budget { bytes: BUDGET_BYTES, effort: Effort::BUDGET, output };
-        let mut held = !input.is_empty() && self.run_pending(slot, &mut reader, &mut input, &mut budget);
-        while !held && self.connections.acting(slot).readable && budget.bytes > 0 {
-            held = self.read_more(slot, &mut reader, &mut input, &mut scratch, &mut budget);
-        }
-        self.scratch = scratch;
-        let client = self.connections.acting(slot);
-        client.reader = reader;
-        if input.is_empty() && input.capacity() > READ_BUFFER {
-            input = Vec::new();
-        }
-        client.input = input;
-        if !client.input.is_empty() || client.reader.is_in_large() || client.counted > 0 {
-            self.connections.count_held(slot);
-        }
-        self.after_serving(slot, held);
-    }
-
-    /// Decides whether the client goes on in the next turn, and whether its end of file is the end.
-    fn after_serving(&mut self, slot: u32, held: bool) {
-        let client = self.connections.acting(slot);
-        let pending = client.readable || held;
-        if client.input_state == InputState::BehindReplies {
-            // The answers that are awaited set it going again.
-            return;
-        }
-        if client.closing != Closing::No {
-            return;
-        }
-        if client.read_closed && client.is_blocked() {
-            // What it was answered before still reaches it.
-            {
-                let asked = self.connections.withdraw(slot);
-                self.cancel(asked)
-            };
-            return self.connections.close(slot, Closing::AfterReply);
-        }
-        if client.input_state != InputState::Ready {
-            return;
-        }
-        if client.read_closed && !pending && client.awaiting.is_empty() {
-            self.connections.close(slot, Closing::AfterReply);
-        } else if pending {
-            self.connections.mark_resume(slot);
+        Reading {
+            slot,
+            origin: (!client.input.is_empty()).then_some(Origin::Backlog),
+            reader: std::mem::take(&mut client.reader),
+            input: std::mem::take(&mut client.input),
+            scratch,
+            budget: Budget {
+                bytes: BUDGET_BYTES,
+                effort: Effort::BUDGET,
+                output: client.output.len() + BUDGET_OUTPUT,
+            },
+            is_held: false,
         }
     }
 
-    /// Runs the requests that were held back. True if the client is held again.
-    fn run_pending(
+    /// The next bytes to run, with their parser and the budget. `None` if the client is drained, held or over its budget.
+    #[inline]
+    pub(in crate::net) fn next_input<'a>(
         &mut self,
-        slot: u32,
-        reader: &mut RequestReader,
-        input: &mut Vec<u8>,
-        budget: &mut Budget,
-    ) -> bool {
-        match self.run_requests(slot, reader, input, budget) {
-            Ran::NeedMore { at, keep } => {
-                input.drain(..at);
-                input.truncate(keep);
-                false
-            }
-            Ran::Held { at } => {
-                input.drain(..at);
-                true
-            }
+        reading: &'a mut Reading,
+        traffic: &mut Traffic,
+    ) -> Option<(&'a [u8], &'a mut RequestReader, &'a mut Budget)> {
+        while reading.origin.is_none()
+            && !reading.is_held
+            && self.acting(reading.slot).readable
+            && reading.budget.bytes > 0
+        {
+            reading.origin = self.read(reading, traffic);
         }
+        let bytes = match reading.origin? {
+            Origin::Scratch(len) => &reading.scratch[..len],
+            Origin::Backlog | Origin::Appended { .. } => &reading.input[..],
+        };
+        Some((bytes, &mut reading.reader, &mut reading.budget))
     }
 
-    /// Reads once and runs what has come. True if the client is held.
-    fn read_more(
-        &mut self,
-        slot: u32,
-        reader: &mut RequestReader,
-        input: &mut Vec<u8>,
-        scratch: &mut [u8],
-        budget: &mut Budget,
-    ) -> bool {
-        let client = self.connections.acting(slot);
-        let result = match reader.large() {
+    /// Reads from the socket once.
+    fn read(&mut self, reading: &mut Reading, traffic: &mut Traffic) -> Option<Origin> {
+        let now = self.now;
+        let client = self.acting(reading.slot);
+        let result = match reading.reader.large() {
             Some(large) => {
                 client.read_large(large.bytes, large.room.min(LARGE_READ)).map(|read| (read, true))
             }
             None => {
-                let room = if client.brings_large { HEAD_READ } else { scratch.len() };
-                client.read(&mut scratch[..room]).map(|read| (read, false))
+                let room = if client.brings_large { HEAD_READ } else { reading.scratch.len() };
+                client.read(&mut reading.scratch[..room]).map(|read| (read, false))
             }
         };
         let ((n, end), was_large) = match result {
@@ -149,132 +173,121 @@ impl Server {
                 tracing::debug!(%error, peer = client.about.peer, "Reading from client");
                 client.readable = false;
                 client.note_error(&error);
-                self.connections.close(slot, Closing::Now);
-                return true;
+                self.close(reading.slot, Closing::Now);
+                reading.is_held = true;
+                return None;
             }
         };
         client.readable = end == ReadEnd::More;
         client.read_closed |= end == ReadEnd::Eof;
-        client.last_interaction = self.reactor.now();
-        budget.bytes = budget.bytes.saturating_sub(n);
-        self.telemetry.traffic().count_input(n);
+        client.last_interaction = now;
+        reading.budget.bytes = reading.budget.bytes.saturating_sub(n);
+        traffic.count_input(n);
         if n == 0 {
-            return false;
+            return None;
         }
         if client.output.is_empty() {
             client.handed.arrived();
         }
-        if was_large || !input.is_empty() {
-            if !was_large {
-                input.extend_from_slice(&scratch[..n]);
+        if !was_large {
+            if reading.input.is_empty() {
+                return Some(Origin::Scratch(n));
             }
-            let held = self.run_pending(slot, reader, input, budget)
-                || self.is_over_query_limit(slot, reader, input);
-            self.connections.acting(slot).brings_large = was_large || reader.is_in_large();
-            return held;
+            reading.input.extend_from_slice(&reading.scratch[..n]);
         }
-        let ran = self.run_requests(slot, reader, &scratch[..n], budget);
-        self.connections.acting(slot).brings_large = reader.is_in_large();
-        match ran {
-            Ran::NeedMore { at, keep } => {
-                input.extend_from_slice(&scratch[at..at + keep]);
-                false
-            }
-            Ran::Held { at } => {
-                input.extend_from_slice(&scratch[at..n]);
-                true
-            }
+        Some(Origin::Appended { was_large })
+    }
+
+    /// Whether the client may run the request that `rest` begins with.
+    #[inline]
+    pub(in crate::net) fn may_run(
+        &mut self,
+        slot: u32,
+        budget: &Budget,
+        reader: &RequestReader,
+        rest: &[u8],
+    ) -> bool {
+        let Some(client) = self.get_mut(slot) else { return false };
+        let has_budget = budget.effort > 0 && client.output.len() < budget.output;
+        if !has_budget || client.is_blocked() || client.closing != Closing::No {
+            return false;
         }
+        // Only more ADDJOBs may run while earlier ones wait for their replicas.
+        if client.awaiting.is_empty() || rest.is_empty() {
+            return true;
+        }
+        let may_run = (reader.has_begun() || begins_addjob(rest)) && client.awaiting.len() < MOST_AWAITED;
+        if !may_run {
+            client.input_state = InputState::BehindReplies;
+        }
+        may_run
+    }
+
+    /// Keeps what has not been run of the bytes of [`Connections::next_input`].
+    #[inline]
+    pub(in crate::net) fn keep_rest(&mut self, reading: &mut Reading, ran: Ran) {
+        let Reading { slot, reader, input, scratch, origin, is_held, .. } = reading;
+        let (at, keep) = match ran {
+            Ran::NeedMore { at, keep } => (at, Some(keep)),
+            Ran::Held { at } => (at, None),
+        };
+        *is_held = keep.is_none();
+        let origin = origin.take();
+        if let Some(Origin::Scratch(len)) = origin {
+            input.extend_from_slice(&scratch[at..keep.map_or(len, |keep| at + keep)]);
+            self.acting(*slot).brings_large = reader.is_in_large();
+            return;
+        }
+        input.drain(..at);
+        input.truncate(keep.unwrap_or(input.len()));
+        if let Some(Origin::Appended { was_large }) = origin {
+            *is_held = *is_held || self.is_over_query_limit(*slot, reader, input);
+            self.acting(*slot).brings_large = was_large || reader.is_in_large();
+        }
+    }
+
+    /// Gives the buffers back. Returns the requests that the client has withdrawn by closing its side.
+    #[inline]
+    #[must_use]
+    pub(in crate::net) fn end_reading(&mut self, reading: Reading) -> Vec<ClientId> {
+        let Reading { slot, reader, input, scratch, is_held, .. } = reading;
+        self.scratch = scratch;
+        let client = self.acting(slot);
+        client.reader = reader;
+        client.input = if input.is_empty() && input.capacity() > READ_BUFFER { Vec::new() } else { input };
+        if !client.input.is_empty() || client.reader.is_in_large() || client.counted > 0 {
+            self.count_held(slot);
+        }
+        let client = self.acting(slot);
+        let pending = client.readable || is_held;
+        match client.input_state {
+            _ if client.closing != Closing::No => {}
+            InputState::Blocked if client.read_closed => {
+                // What it was answered before still reaches it.
+                self.close(slot, Closing::AfterReply);
+                return self.withdraw(slot);
+            }
+            // The reply, or the end of the pause, resumes it.
+            InputState::Blocked | InputState::BehindReplies | InputState::Paused => {}
+            InputState::Ready if pending => self.mark_resume(slot),
+            InputState::Ready if client.read_closed && client.awaiting.is_empty() => {
+                self.close(slot, Closing::AfterReply)
+            }
+            InputState::Ready => {}
+        }
+        Vec::new()
     }
 
     /// One client must not fill the memory with a request that never ends.
     fn is_over_query_limit(&mut self, slot: u32, reader: &RequestReader, input: &[u8]) -> bool {
-        let limit = if self.connections.is_anonymous(slot) { STRANGER_HOLDS } else { MAX_QUERY_BUFFER };
+        let limit = if self.is_anonymous(slot) { STRANGER_HOLDS } else { MAX_QUERY_BUFFER };
         let over = input.len() + reader.held_bytes() > limit;
         if over {
-            let peer = &self.connections.acting(slot).about.peer;
+            let peer = &self.acting(slot).about.peer;
             tracing::warn!(peer, limit, "Closing client that reached max query buffer length");
-            self.connections.close(slot, Closing::Now);
+            self.close(slot, Closing::Now);
         }
         over
-    }
-
-    /// Runs the requests in `buffer` one after the other.
-    fn run_requests(
-        &mut self,
-        slot: u32,
-        reader: &mut RequestReader,
-        buffer: &[u8],
-        budget: &mut Budget,
-    ) -> Ran {
-        let mut at = 0;
-        loop {
-            if budget.effort == 0 || !self.may_run(slot, budget) {
-                return Ran::Held { at };
-            }
-            let rest = &buffer[at..];
-            if !rest.is_empty() && self.must_wait(slot, reader, rest) {
-                return Ran::Held { at };
-            }
-            match reader.next(rest) {
-                Ok(Next::Request { .. })
-                    if (self.paused_until.is_some() || self.storage.throttles() || self.is_starting())
-                        && self.waits(slot, &reader.args(rest)) =>
-                {
-                    return Ran::Held { at };
-                }
-                Ok(Next::Request { end }) => {
-                    let before = self.engine.effort();
-                    self.execute(slot, reader.args(rest));
-                    reader.finish();
-                    at += end;
-                    let cost = self.engine.effort().since(before).wrapping_add(REQUEST_EFFORT);
-                    budget.effort = budget.effort.saturating_sub(cost);
-                }
-                Ok(Next::NeedMore { keep }) => return Ran::NeedMore { at, keep },
-                Err(error) => {
-                    self.refuse_garbage(slot, error);
-                    return Ran::Held { at: buffer.len() };
-                }
-            }
-        }
-    }
-
-    fn may_run(&self, slot: u32, budget: &Budget) -> bool {
-        let Some(client) = self.connections.get(slot) else { return false };
-        let has_room = client.output.len() < budget.output;
-        // A client that is blocked may have an EXEC to go on with.
-        !client.is_blocked() && has_room && client.closing == Closing::No && self.reactor.ending().is_none()
-    }
-
-    /// Whether the next request must wait until the pause of all clients is over, bodies have moved to disk, or the
-    /// start barrier has opened.
-    #[cold]
-    fn waits(&mut self, slot: u32, args: &Args<'_>) -> bool {
-        let waits = self.is_starting()
-            || resolve(self.security.commands(), args).is_ok_and(if self.paused_until.is_some() {
-                CommandSpec::waits_for_pause
-            } else {
-                CommandSpec::brings_bodies
-            });
-        if waits {
-            self.connections.acting(slot).input_state = InputState::Paused;
-        }
-        waits
-    }
-
-    /// Whether the next request must not be run before what is awaited is answered: all but those that add more jobs.
-    fn must_wait(&mut self, slot: u32, reader: &RequestReader, rest: &[u8]) -> bool {
-        let client = self.connections.acting(slot);
-        if client.awaiting.is_empty() {
-            return false;
-        }
-        let adds = reader.has_begun() || begins_addjob(rest);
-        let waits = !adds || client.awaiting.len() >= MOST_AWAITED;
-        if waits {
-            client.input_state = InputState::BehindReplies;
-        }
-        waits
     }
 }
 

@@ -1,39 +1,28 @@
-//! What keeps out those who have no business here, and keeps one client from harming the others: other protocols, guesses
-//! at the password, connections that hold too much.
+//! What keeps one client from harming the others: limits on memory and idle time, and the refusal of other protocols.
 
 use std::cmp::Reverse;
 use std::io::Write as _;
 use std::path::Path;
 
 use super::client::Closing;
+use super::{Action, Connections};
 use crate::config::Configuration;
-use crate::net::log_limit::{LogLimit, Said};
+use crate::net::log_limit::Said;
 use crate::net::process::memory_limit;
-use crate::net::server::Server;
 use crate::net::socket::stream::Stream;
 use crate::resp::ProtocolError;
+use crate::types::{Millis, UnixMillis};
 
 /// What a connection may hold that has not given the password: a request with a long password fits several times.
 pub(in crate::net) const STRANGER_HOLDS: usize = 64 * 1024;
+
+/// How often idle clients and soft limits are checked, if either is configured.
+const IDLE_CHECK: Millis = Millis(1000);
 
 /// What clients of other machines are told by a server that nobody has opened to them.
 const DENIED: &[u8] = b"-DENIED This server takes clients of its own machine only, since it has neither a password nor an \
     address in bind. On that machine, set one of: requirepass, a long random password; bind, the addresses to listen on; \
     protected-mode no, if nobody else can reach the port\r\n";
-
-/// Who gave a wrong password and has not been told yet, and what was logged about clients lately.
-#[derive(Debug)]
-pub(in crate::net) struct Guard {
-    pub(in crate::net) log: LogLimit,
-    /// What clients may make all connections hold together.
-    pub(in crate::net) budget: u64,
-}
-
-impl Guard {
-    pub(in crate::net) fn new(config: &Configuration) -> Guard {
-        Guard { log: LogLimit::default(), budget: client_budget(config) }
-    }
-}
 
 /// What `maxmemory-clients` comes to.
 pub(in crate::net) fn client_budget(config: &Configuration) -> u64 {
@@ -44,12 +33,12 @@ pub(in crate::net) fn client_budget(config: &Configuration) -> u64 {
     config.maxmemory_clients.bytes(whole).unwrap_or(u64::MAX)
 }
 
-impl Server {
+impl Connections {
     /// Tells a client of another machine why it is not served.
     pub(in crate::net) fn deny(&mut self, mut stream: Stream, peer: &str) {
         // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
         let _ = stream.write(DENIED);
-        if let Some(unsaid) = self.guard.log.due(Said::Denied, self.reactor.now()) {
+        if let Some(unsaid) = self.log.due(Said::Denied, self.now) {
             tracing::warn!(
                 peer,
                 unsaid,
@@ -59,36 +48,48 @@ impl Server {
         }
     }
 
-    /// Closes connections until the others hold no more than they may: strangers first, then those that hold most.
-    pub(in crate::net) fn relieve_connections(&mut self) {
-        let budget = self.guard.budget;
-        if self.connections.held() <= budget {
-            return;
+    /// Follows a change of `maxmemory-clients`.
+    pub(in crate::net) fn set_budget(&mut self, budget: u64) {
+        self.budget = budget;
+    }
+
+    /// While the connections hold too much, the order in which to close them: anonymous ones first, then the largest.
+    pub(in crate::net) fn eviction_order(&mut self) -> Vec<u32> {
+        if self.held <= self.budget {
+            return Vec::new();
         }
         // Spare capacity is no reason to close a connection.
-        for slot in self.connections.slots() {
-            self.connections.acting(slot).output.bytes_mut().shrink_to_fit();
-            self.connections.count_held(slot);
+        for slot in self.slots() {
+            self.acting(slot).output.bytes_mut().shrink_to_fit();
+            self.count_held(slot);
         }
-        let all = self.connections.iter().filter(|(_, client)| client.counted > 0);
-        let mut holders: Vec<(bool, Reverse<usize>, u32)> = all
-            .map(|(slot, client)| (!self.connections.is_anonymous(slot), Reverse(client.counted), slot))
-            .collect();
+        let all = self.iter().filter(|(_, client)| client.counted > 0);
+        let mut holders: Vec<(bool, Reverse<usize>, u32)> =
+            all.map(|(slot, client)| (!self.is_anonymous(slot), Reverse(client.counted), slot)).collect();
         holders.sort_unstable();
-        for (_, _, slot) in holders {
-            if self.connections.held() <= budget {
-                return;
-            }
-            self.log_eviction(slot);
-            self.close_now(slot);
+        holders.into_iter().map(|(.., slot)| slot).collect()
+    }
+
+    /// Whether the next connection of [`Connections::eviction_order`] must still be closed.
+    pub(in crate::net) fn evict(&mut self, slot: u32) -> Action {
+        if self.held <= self.budget {
+            return Action::Wait;
         }
+        self.log_eviction(slot);
+        Action::Close
+    }
+
+    /// Counts anew what every connection holds.
+    pub(in crate::net) fn count_all_held(&mut self) {
+        self.slots().into_iter().for_each(|slot| self.count_held(slot));
     }
 
     pub(in crate::net) fn log_eviction(&mut self, slot: u32) {
-        if let Some(unsaid) = self.guard.log.due(Said::ClientMemory, self.reactor.now()) {
-            let client = self.connections.acting(slot);
+        if let Some(unsaid) = self.log.due(Said::ClientMemory, self.now) {
+            let budget = self.budget;
+            let client = self.acting(slot);
             tracing::warn!(
-                peer = %client.about.peer, bytes = client.held_bytes(), limit = self.guard.budget, unsaid,
+                peer = %client.about.peer, bytes = client.held_bytes(), limit = budget, unsaid,
                 "Client closed: all connections together hold more than maxmemory-clients, and this one most"
             );
         }
@@ -96,20 +97,66 @@ impl Server {
 
     /// Ends a connection on which something else than requests came.
     pub(in crate::net) fn refuse_garbage(&mut self, slot: u32, error: ProtocolError) {
-        self.connections.refuse(slot, format!("ERR {error}").as_bytes());
-        self.connections.close(slot, Closing::AfterReply);
+        self.refuse(slot, format!("ERR {error}").as_bytes());
+        self.close(slot, Closing::AfterReply);
         let protocol = match error {
             ProtocolError::Http => "HTTP",
             ProtocolError::Tls => "TLS",
             _ => return,
         };
-        if let Some(unsaid) = self.guard.log.due(Said::OtherProtocol, self.reactor.now()) {
-            let peer = &self.connections.acting(slot).about.peer;
+        if let Some(unsaid) = self.log.due(Said::OtherProtocol, self.now) {
+            let peer = &self.acting(slot).about.peer;
             tracing::warn!(
                 %peer, unsaid,
                 "Connection closed: it speaks {protocol}, not the protocol of this port. A web page may be trying to \
                  command the server, or a client has the wrong port"
             );
         }
+    }
+
+    /// A client that does not read its replies is closed before they fill the memory.
+    pub(super) fn check_output_limit(&mut self, slot: u32, config: &Configuration) -> Action {
+        let now = self.now;
+        let limit = config.client_output_buffer_limit;
+        let hard = if self.is_anonymous(slot) { STRANGER_HOLDS as u64 } else { limit.hard.0 };
+        let client = self.acting(slot);
+        let len = client.output.len() as u64;
+        let over_soft = limit.soft.0 > 0 && len >= limit.soft.0;
+        client.over_soft_limit = over_soft.then(|| client.over_soft_limit.unwrap_or(now));
+        let soft_for = client.over_soft_limit.map_or(Millis(0), |since| now.since(since));
+        if (hard > 0 && len >= hard) || soft_for > Millis::from_secs(limit.soft_seconds.0) {
+            let peer = &client.about.peer;
+            tracing::warn!(
+                peer,
+                bytes = len,
+                "Client scheduled to be closed ASAP for overcoming of output buffer limits."
+            );
+            return Action::Close;
+        }
+        Action::Wait
+    }
+
+    pub(super) fn next_idle_check(&self, config: &Configuration) -> Option<UnixMillis> {
+        (config.timeout.0 > 0 || config.client_output_buffer_limit.soft.0 > 0).then_some(self.next_idle_check)
+    }
+
+    /// The clients to close because they were idle, or over the soft output limit, for too long.
+    pub(in crate::net) fn timed_out(&mut self, config: &Configuration) -> Vec<u32> {
+        let (now, limit) = (self.now, Millis::from_secs(config.timeout.0));
+        if self.next_idle_check(config).is_none_or(|at| now < at) {
+            return Vec::new();
+        }
+        self.next_idle_check = now + IDLE_CHECK;
+        let mut slots = self.slots();
+        slots.retain(|slot| {
+            let client = self.acting(*slot);
+            let is_idle = limit.0 > 0 && now.since(client.last_interaction) > limit;
+            if is_idle && !client.is_blocked() && !client.is_monitor {
+                tracing::debug!(peer = client.about.peer, "Closing idle client");
+                return true;
+            }
+            !client.output.is_empty() && self.check_output_limit(*slot, config) == Action::Close
+        });
+        slots
     }
 }

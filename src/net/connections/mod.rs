@@ -1,4 +1,12 @@
-//! All client connections, and who of them has something to write or to go on with.
+//! Client connections: their sockets, their buffers, and the commands that concern only them.
+//!
+//! * `accept.rs`, `input.rs`, `output.rs` and `teardown.rs` follow a connection through its life;
+//! * `client.rs` is the state of one;
+//! * `commands.rs`, `transaction.rs` and `monitor.rs` have CLIENT, MULTI, MONITOR and their like;
+//! * `limits.rs` and `pause.rs` close clients or make them wait;
+//! * `handed.rs` and `deliveries.rs` track the jobs that may not have reached their worker.
+//!
+//! Nothing here runs a request. Methods return the next bytes to run, an [`Action`], or what the engine must be told.
 
 mod accept;
 mod client;
@@ -6,16 +14,23 @@ mod commands;
 mod handed;
 mod input;
 mod limits;
+mod monitor;
 mod output;
 mod pause;
 mod teardown;
 mod transaction;
 
 use std::collections::BTreeSet;
+use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 
+use super::log_limit::LogLimit;
 use super::peers::Members;
+use super::reactor::{Reactor, tokens};
+use super::socket::listener::Listener;
 use super::socket::stream::Stream;
+use super::socket::tls::Acceptor;
 use super::storage::Hold;
 use crate::acl::User;
 use crate::admin::ClientFacts;
@@ -33,13 +48,25 @@ pub(in crate::net) use client::Closing;
 
 pub(in crate::net) use client::ReplyMode;
 pub(in crate::net) use commands::BAD_NAME;
-pub(in crate::net) use limits::Guard;
-pub(in crate::net) use limits::client_budget;
 
-/// The connections by slot. The low bits of a [`ClientId`] are the slot, the rest is a number that was not used
+pub(in crate::net) use input::Budget;
+pub(in crate::net) use input::Ran;
+pub(in crate::net) use limits::client_budget;
+pub(in crate::net) use transaction::QueuedCommand;
+
+/// The owner of the client connections, which it keeps by slot. The low bits of a [`ClientId`] are the slot, the rest is a number that was not used
 /// before, so that an ID is found at once and never names two connections.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
+    listeners: Vec<Listener>,
+    /// What clients of the Unix socket are called.
+    unix_path: String,
+    /// Listeners at which clients may be waiting although no more readiness will be reported.
+    accept_again: Vec<usize>,
+    /// What encrypted connections share, if they are served.
+    tls: Option<Rc<Acceptor>>,
+    /// The read buffer that all connections share: an idle connection holds none.
+    scratch: Box<[u8]>,
     slots: Vec<Option<Box<Client>>>,
     free: Vec<u32>,
     /// Slots that were left in this turn. What the system reports about them may be about those who left, so
@@ -52,11 +79,11 @@ pub(crate) struct Connections {
     /// What all connections held when that was last counted; the sum of [`Client::counted`].
     held: u64,
     /// Slots with output to flush, or to be closed, at the end of the turn.
-    pub(crate) dirty: Vec<u32>,
+    dirty: Vec<u32>,
     /// Slots with requests to go on with in the next turn.
-    pub(crate) resume: Vec<u32>,
+    resume: Vec<u32>,
     /// The time of the turn at hand.
-    pub(crate) now: UnixMillis,
+    now: UnixMillis,
     /// Slots whose output waits for the AOF.
     awaiting_aof: Vec<u32>,
     /// Slots whose output waits for a spilled body, and when the leases of their jobs are renewed.
@@ -64,8 +91,16 @@ pub(crate) struct Connections {
     renew_at: UnixMillis,
     /// Whether a client that has not logged in may do nothing.
     demands_login: bool,
+    /// What all connections may hold together (`maxmemory-clients`).
+    budget: u64,
+    /// Requests about jobs and queues wait until then (CLIENT PAUSE).
+    paused_until: Option<UnixMillis>,
+    /// The start barrier was closed when it was last checked.
+    is_barrier_closed: bool,
+    next_idle_check: UnixMillis,
+    log: LogLimit,
     /// Slots of MONITOR connections.
-    pub(crate) monitors: Vec<u32>,
+    monitors: Vec<u32>,
 }
 
 /// The step that a reply comes from.
@@ -77,9 +112,54 @@ pub(in crate::net) struct Cause {
     pub(in crate::net) hold: Hold,
 }
 
+/// What the event loop must do with a connection next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub(in crate::net) enum Action {
+    Wait,
+    /// Run its requests.
+    Serve,
+    /// Close it, and tell the engine.
+    Close,
+}
+
 const SLOT_BITS: u32 = 24;
+const READ_BUFFER: usize = 64 * 1024;
 
 impl Connections {
+    pub(in crate::net) fn new(
+        mut listeners: Vec<Listener>,
+        tls: Option<Rc<Acceptor>>,
+        config: &Configuration,
+        reactor: &Reactor,
+    ) -> io::Result<Connections> {
+        for (offset, listener) in listeners.iter_mut().enumerate() {
+            listener.register(reactor.registry(), tokens::listener(offset))?;
+        }
+        Ok(Connections {
+            listeners,
+            unix_path: config.unixsocket.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
+            tls,
+            scratch: vec![0; READ_BUFFER].into_boxed_slice(),
+            now: reactor.now(),
+            budget: client_budget(config),
+            ..Connections::default()
+        })
+    }
+
+    /// Whether something is left of what clients have sent.
+    pub(in crate::net) fn has_work(&self) -> bool {
+        !self.resume.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_unread())
+    }
+
+    pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
+        let over_budget = (self.held > self.budget).then_some(UnixMillis(0));
+        [over_budget, self.paused_until, self.next_idle_check(config), self.next_renewal()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -408,12 +488,7 @@ impl Connections {
     }
 
     /// What INFO tells.
-    pub(in crate::net) fn facts(
-        &self,
-        engine: &Engine,
-        config: &Configuration,
-        paused_until: Option<UnixMillis>,
-    ) -> ClientFacts {
+    pub(in crate::net) fn facts(&self, engine: &Engine, config: &Configuration) -> ClientFacts {
         let clients = || self.iter().map(|(_, client)| client);
         ClientFacts {
             connected: self.len() as u64,
@@ -421,7 +496,19 @@ impl Connections {
             biggest_input_buf: clients().map(|client| client.input.capacity() as u64).max().unwrap_or(0),
             blocked: engine.blocked_count() as u64,
             maxclients: u64::from(config.maxclients),
-            paused_ms: paused_until.map_or(0, |until| until.since(self.now).0),
+            paused_ms: self.paused_until.map_or(0, |until| until.since(self.now).0),
+        }
+    }
+
+    /// A command has run. Pipelined ADDJOBs need not wait for its replicas, so that one connection can keep a cluster busy.
+    #[inline]
+    pub(in crate::net) fn end_command(&mut self, slot: u32) {
+        let client = self.acting(slot);
+        if !client.is_blocked() {
+            client.end_skip();
+        } else if client.last_command.is_some_and(CommandSpec::adds_a_job) && client.replies == ReplyMode::On
+        {
+            self.await_answer(slot);
         }
     }
 }

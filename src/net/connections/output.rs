@@ -1,7 +1,9 @@
 //! Writes replies to their sockets, and keeps those that wait for the AOF or for a spilled body.
 
-use super::Connections;
 use super::client::{Closing, OutputState};
+use super::{Action, Connections};
+use crate::admin::Traffic;
+use crate::config::Configuration;
 use crate::engine::HandedJob;
 use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis};
@@ -10,8 +12,62 @@ use crate::types::{Millis, UnixMillis};
 const RENEWAL_PERIOD: Millis = Millis(100);
 
 impl Connections {
+    /// The clients with output to write, or that are to be closed. Each must be passed to [`Connections::flush`].
+    pub(in crate::net) fn take_dirty(&mut self) -> Option<Vec<u32>> {
+        (!self.dirty.is_empty()).then(|| std::mem::take(&mut self.dirty))
+    }
+
+    /// Writes what the socket takes, unless the output waits for the AOF.
+    pub(in crate::net) fn flush(
+        &mut self,
+        slot: u32,
+        storage: &Storage,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) -> Action {
+        let now = self.now;
+        let Some(client) = self.get_mut(slot) else { return Action::Wait };
+        client.dirty = false;
+        if self.is_held(slot, storage) {
+            return Action::Wait;
+        }
+        let client = self.acting(slot);
+        let result = if client.closing == Closing::Now { Ok(0) } else { client.flush() };
+        if !client.output.is_empty() || client.counted > 0 {
+            self.count_held(slot);
+        }
+        let client = self.acting(slot);
+        match result {
+            Ok(0) => {}
+            Ok(written) => {
+                client.handed.wrote(written);
+                client.last_interaction = now;
+                traffic.count_output(written);
+            }
+            Err(error) => {
+                tracing::debug!(%error, peer = client.about.peer, "Writing to client");
+                client.note_error(&error);
+                return Action::Close;
+            }
+        }
+        let done = client.output.is_empty() && !client.stream.has_unsent();
+        let unread = client.output.next_spilled();
+        if client.closing == Closing::Now || unread.is_some_and(|body| body.failure().is_some()) {
+            Action::Close
+        } else if client.closing == Closing::AfterReply && done && client.awaiting.is_empty() {
+            self.drain(slot)
+        } else if !done || client.over_soft_limit.is_some() {
+            if unread.is_some() {
+                self.await_body(slot);
+            }
+            self.check_output_limit(slot, config)
+        } else {
+            Action::Wait
+        }
+    }
+
     /// Whether a client's output must wait for the AOF. [`Connections::release_held`] then checks it again.
-    pub(in crate::net) fn is_held(&mut self, slot: u32, storage: &Storage) -> bool {
+    fn is_held(&mut self, slot: u32, storage: &Storage) -> bool {
         let Some(client) = self.get_mut(slot).filter(|client| client.closing != Closing::Now) else {
             return false;
         };
@@ -61,7 +117,7 @@ impl Connections {
         }
     }
 
-    pub(in crate::net) fn await_body(&mut self, slot: u32) {
+    fn await_body(&mut self, slot: u32) {
         if self.awaiting_bodies.is_empty() && self.renew_at <= self.now {
             self.renew_at = self.now + RENEWAL_PERIOD;
         }
@@ -73,7 +129,7 @@ impl Connections {
         std::mem::take(&mut self.awaiting_bodies).into_iter().for_each(|slot| self.mark_dirty(slot));
     }
 
-    pub(in crate::net) fn next_renewal(&self) -> Option<UnixMillis> {
+    pub(super) fn next_renewal(&self) -> Option<UnixMillis> {
         (!self.awaiting_bodies.is_empty()).then_some(self.renew_at)
     }
 

@@ -1,31 +1,46 @@
-//! Holds all clients back while the engine catches up with its peers, before their users are even looked at.
+//! What makes all clients wait: CLIENT PAUSE, and the start barrier.
+//!
+//! The barrier is closed while the engine catches up with its peers, before the users of clients are even checked.
 
-use crate::net::server::Server;
+use super::Connections;
+use crate::types::UnixMillis;
 
-impl Server {
-    /// Whether no client is served. While the AOF loads, the commands that need it are refused instead.
+impl Connections {
+    /// The end of a CLIENT PAUSE that is in force.
     #[inline]
-    pub(in crate::net) fn is_starting(&self) -> bool {
-        self.engine.is_starting() && !self.storage.is_loading()
+    pub(in crate::net) fn paused_until(&self) -> Option<UnixMillis> {
+        self.paused_until
     }
 
-    /// Whether logins are checked before the peers have told of changed users.
-    pub(in crate::net) fn awaits_users(&self) -> bool {
-        self.storage.is_loading() && self.peers.is_closed() && !self.engine.is_alone()
-    }
-
-    /// Lets the clients go on when the barrier has opened.
-    pub(in crate::net) fn follow_barrier(&mut self) {
-        let is_starting = self.is_starting();
-        if is_starting == std::mem::replace(&mut self.holds_clients, is_starting) {
-            return;
-        }
-        self.http.iter().for_each(|http| http.hold_requests(is_starting));
-        if !is_starting {
-            for slot in self.connections.slots() {
-                self.connections.acting(slot).about.is_login_provisional = false;
-            }
+    /// Ends a CLIENT PAUSE whose time is over.
+    pub(in crate::net) fn end_pause(&mut self) {
+        if self.paused_until.is_some_and(|until| until <= self.now) {
+            self.paused_until = None;
+            tracing::info!("Clients are no longer paused");
             self.resume_held_clients();
+        }
+    }
+
+    /// Lets the clients go on when the barrier has opened. True if its state has changed.
+    pub(in crate::net) fn set_barrier(&mut self, is_closed: bool) -> bool {
+        if is_closed == std::mem::replace(&mut self.is_barrier_closed, is_closed) {
+            return false;
+        }
+        if !is_closed {
+            self.slots.iter_mut().flatten().for_each(|client| client.set_login_provisional(false));
+            self.resume_held_clients();
+        }
+        true
+    }
+
+    /// Resumes every client that has input left.
+    pub(in crate::net) fn resume_held_clients(&mut self) {
+        for slot in self.slots() {
+            let client = self.acting(slot);
+            if client.readable || !client.input.is_empty() || client.read_closed || client.reader.has_begun()
+            {
+                self.mark_resume(slot);
+            }
         }
     }
 }

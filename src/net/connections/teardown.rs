@@ -2,84 +2,71 @@
 
 use std::net::Shutdown;
 
+use mio::Registry;
+
 use super::client::OutputState;
 use super::handed::Leaving;
-use super::limits::STRANGER_HOLDS;
-use crate::engine::ClientId;
-use crate::engine::internal::{Input, SpillInput};
-use crate::net::server::Server;
-use crate::types::Millis;
+use super::{Action, Connections};
+use crate::engine::{ClientId, HandedJob};
 
-impl Server {
+/// What the engine must be told about a connection that has ended.
+pub(in crate::net) struct Closed {
+    /// Its requests that were not answered.
+    pub(in crate::net) requests: Vec<ClientId>,
+    /// Jobs that did not reach it because their spilled bodies could not be read.
+    pub(in crate::net) unread: Vec<HandedJob>,
+    /// The other jobs that did not reach it.
+    pub(in crate::net) lost: Vec<HandedJob>,
+}
+
+impl Connections {
     /// Ends a connection on which everything was written. If the other end has closed its side, and the last it was sent
     /// are jobs, it may be gone altogether: the socket stays until the other machine has accepted them, or refused.
-    pub(in crate::net) fn part(&mut self, slot: u32) {
-        let client = self.connections.acting(slot);
-        let is_open = client.stream.is_connected();
-        if client.handed.is_empty() || !client.read_closed || !is_open {
-            return self.close_now(slot);
+    pub(super) fn drain(&mut self, slot: u32) -> Action {
+        let client = self.acting(slot);
+        if client.handed.is_empty() || !client.read_closed || !client.stream.is_connected() {
+            return Action::Close;
         }
         if std::mem::replace(&mut client.output_state, OutputState::Draining) != OutputState::Draining
             && let Err(error) = client.stream.shutdown(Shutdown::Write)
         {
             client.note_error(&error);
-            self.close_now(slot);
+            return Action::Close;
         }
+        Action::Wait
     }
 
     /// Ends a connection now, whatever is pending.
-    pub(in crate::net) fn close_now(&mut self, slot: u32) {
-        let Some(mut client) = self.connections.remove(slot) else { return };
+    pub(in crate::net) fn close_now(&mut self, slot: u32, registry: &Registry) -> Option<Closed> {
+        let mut client = self.remove(slot)?;
         tracing::debug!(peer = client.about.peer, "Client closed connection");
-        if let Err(error) = client.stream.deregister(self.reactor.registry()) {
+        if let Err(error) = client.stream.deregister(registry) {
             tracing::debug!(%error, "cannot stop watching a connection");
         }
-        for asked in client.asked() {
-            self.gone(asked);
-        }
+        let mut closed = Closed { requests: client.asked().collect(), unread: Vec::new(), lost: Vec::new() };
         if client.handed.is_empty() {
-            return;
+            return Some(closed);
         }
         let error = client.stream.take_error();
         let leaving = match client.leaving {
             Leaving::Unsuspicious => Leaving::of(error.as_ref(), client.is_draining()),
             known => known,
         };
-        let mut lost = client.handed.lost(leaving, self.reactor.now());
-        for unread in client.output.failed_bodies() {
-            for job in lost.extract_if(.., |job| job.id == unread.job()) {
-                client.about.relayed.iter().for_each(|relayed| relayed.remove(&job));
-                self.step(Input::Spill(SpillInput::Postpone(&job)));
-            }
+        closed.lost = client.handed.lost(leaving, self.now);
+        for body in client.output.failed_bodies() {
+            closed.unread.extend(closed.lost.extract_if(.., |job| job.id == body.job()));
         }
-        // The jobs of an HTTP session return when both threads have dropped their list.
-        if !lost.is_empty() && client.about.relayed.is_none() {
-            tracing::debug!(peer = client.about.peer, jobs = lost.len(), "Jobs did not reach their worker");
-            self.step(Input::NotReached { jobs: &lost });
-        }
-    }
-
-    fn gone(&mut self, client: ClientId) {
-        self.step(Input::ClientGone { client });
-    }
-
-    /// A client that does not read its replies is closed before they fill the memory.
-    pub(in crate::net) fn check_output_limit(&mut self, slot: u32) {
-        let limit = self.config.client_output_buffer_limit;
-        let hard = if self.connections.is_anonymous(slot) { STRANGER_HOLDS as u64 } else { limit.hard.0 };
-        let client = self.connections.acting(slot);
-        let len = client.output.len() as u64;
-        let over_soft = limit.soft.0 > 0 && len >= limit.soft.0;
-        client.over_soft_limit = over_soft.then(|| client.over_soft_limit.unwrap_or(self.reactor.now()));
-        let soft_for = client.over_soft_limit.map_or(Millis(0), |since| self.reactor.now().since(since));
-        if (hard > 0 && len >= hard) || soft_for > Millis::from_secs(limit.soft_seconds.0) {
-            let peer = &client.about.peer;
-            tracing::warn!(
-                peer,
-                bytes = len,
-                "Client scheduled to be closed ASAP for overcoming of output buffer limits."
+        if let Some(relayed) = &client.about.relayed {
+            closed.unread.iter().for_each(|job| relayed.remove(job));
+            // The other jobs of an HTTP session return when both threads have dropped their list.
+            closed.lost.clear();
+        } else if !closed.lost.is_empty() {
+            tracing::debug!(
+                peer = client.about.peer,
+                jobs = closed.lost.len(),
+                "Jobs did not reach their worker"
             );
-            self.close_now(slot);
         }
+        Some(closed)
     }
 }

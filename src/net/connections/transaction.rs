@@ -1,92 +1,117 @@
 //! MULTI and EXEC. A transaction runs whole, or not at all if one of its commands is rejected.
 
+use super::Connections;
 use super::client::{Closing, ReplyMode, Transaction};
 use crate::command::Flags;
 use crate::command::internal::{CommandError, CommandSpec};
-use crate::net::server::{Server, Waiting};
-use crate::resp::write;
-use crate::types::{Args, Span};
+use crate::resp::{Value, write};
+use crate::types::Args;
 
 /// Most commands and bytes that may wait between MULTI and EXEC on one connection.
 const TRANSACTION_COMMANDS: usize = 100_000;
 const TRANSACTION_BYTES: usize = 64 * 1024 * 1024;
 
-impl Server {
+/// A command between MULTI and EXEC, with its words.
+pub(in crate::net) type QueuedCommand = (&'static CommandSpec, Vec<Vec<u8>>);
+
+impl Connections {
     pub(in crate::net) fn multi(&mut self, slot: u32) {
-        let about = &mut self.connections.acting(slot).about;
+        let about = &mut self.acting(slot).about;
         if about.transaction.is_some() {
-            return self.connections.refuse(slot, &CommandError::MultiNested.text());
+            return self.refuse(slot, &CommandError::MultiNested.text());
         }
         about.transaction = Some(Transaction::default());
-        self.connections.reply_ok(slot);
+        self.reply_ok(slot);
     }
 
     pub(in crate::net) fn discard(&mut self, slot: u32) {
-        match self.connections.acting(slot).about.transaction.take() {
-            Some(_) => self.connections.reply_ok(slot),
-            None => self.connections.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
+        match self.acting(slot).about.transaction.take() {
+            Some(_) => self.reply_ok(slot),
+            None => self.refuse(slot, &CommandError::DiscardWithoutMulti.text()),
         }
     }
 
     /// WATCH: nothing can change, so outside MULTI it has nothing to do.
     pub(in crate::net) fn watch(&mut self, slot: u32) {
-        match self.connections.acting(slot).about.transaction {
-            Some(_) => self.connections.refuse(slot, &CommandError::WatchInsideMulti.text()),
-            None => self.connections.reply_ok(slot),
+        match self.acting(slot).about.transaction {
+            Some(_) => self.refuse(slot, &CommandError::WatchInsideMulti.text()),
+            None => self.reply_ok(slot),
         }
     }
 
-    /// EXEC: runs what was kept, one after the other. GETJOB takes what there is instead of waiting. ADDJOB waits for
-    /// its copies, as nobody else may tell whether they exist; other clients are served meanwhile.
-    pub(in crate::net) fn exec(&mut self, slot: u32) {
-        let client = self.connections.acting(slot);
-        let transaction = match client.about.transaction.take() {
-            None => return self.connections.refuse(slot, &CommandError::ExecWithoutMulti.text()),
-            Some(transaction) if transaction.failed => {
-                return self.connections.refuse(slot, &CommandError::ExecAborted.text());
-            }
-            Some(transaction) => transaction,
-        };
-        if let Err(why) = self.check_again(slot, &transaction) {
-            return self
-                .connections
-                .refuse(slot, &[b"EXECABORT Transaction discarded because of: ", &why[..]].concat());
+    /// Keeps a command for EXEC.
+    #[cold]
+    pub(in crate::net) fn queue_command(
+        &mut self,
+        slot: u32,
+        spec: &'static CommandSpec,
+        args: &Args<'_>,
+    ) -> Result<(), CommandError> {
+        self.acting(slot)
+            .about
+            .transaction
+            .as_mut()
+            .map_or(Ok(()), |transaction| transaction.keep(spec, args))?;
+        self.count_held(slot);
+        self.reply(slot, Value::status("QUEUED"));
+        Ok(())
+    }
+
+    /// EXEC: takes the transaction out of the client, if it may run.
+    pub(in crate::net) fn take_transaction(&mut self, slot: u32) -> Result<Transaction, CommandError> {
+        match self.acting(slot).about.transaction.take() {
+            None => Err(CommandError::ExecWithoutMulti),
+            Some(transaction) if transaction.failed => Err(CommandError::ExecAborted),
+            Some(transaction) => Ok(transaction),
         }
-        let client = self.connections.acting(slot);
+    }
+
+    /// Begins the reply to EXEC. [`Connections::next_of_exec`] then gives the commands.
+    pub(in crate::net) fn begin_exec(&mut self, slot: u32, transaction: Transaction) {
+        let client = self.acting(slot);
         if client.replies == ReplyMode::On {
             write::array(client.output.bytes_mut(), transaction.commands.len());
         }
         client.about.executing_bytes = transaction.bytes;
         client.about.executing = transaction.commands.into();
-        self.connections.mark_dirty(slot);
-        self.go_on_executing(slot);
+        self.mark_dirty(slot);
     }
 
-    /// Runs what is left of an EXEC, until a command waits: ADDJOB for its copies. False if something is left.
-    pub(in crate::net) fn go_on_executing(&mut self, slot: u32) -> bool {
-        loop {
-            let client = self.connections.acting(slot);
-            if client.is_blocked() || client.closing != Closing::No {
-                return client.about.executing.is_empty();
-            }
-            let Some((spec, mut command)) = client.about.executing.pop_front() else { break };
-            // The transaction must run to its end, but its replies need not be kept.
-            client.about.has_lost_replies |= client.output.len() > self.effects.reply_limit();
-            if client.about.has_lost_replies {
-                client.replies = ReplyMode::Off;
-            }
-            // A reply with jobs counts as a delivery only if GETJOB has asked for it.
-            let exec = client.last_command;
-            if spec.fetches_jobs() {
-                client.last_command = Some(spec);
-            }
-            let spans: Vec<Span> = (0..command.len() as u32).map(Span::Large).collect();
-            self.run_command(slot, spec, Args::new(&spans, &[], &mut command), Waiting::Forbidden);
-            self.connections.acting(slot).last_command = exec;
+    /// The next command of an EXEC, unless one waits, and what must be the client's last command again after it.
+    #[inline]
+    pub(in crate::net) fn next_of_exec(
+        &mut self,
+        slot: u32,
+        reply_limit: usize,
+    ) -> Option<(QueuedCommand, Option<&'static CommandSpec>)> {
+        let client = self.acting(slot);
+        if client.is_blocked() || client.closing != Closing::No {
+            return None;
         }
-        if self.connections.acting(slot).about.has_lost_replies {
+        let (spec, words) = client.about.executing.pop_front()?;
+        // The transaction must run to its end, but its replies need not be kept.
+        client.about.has_lost_replies |= client.output.len() > reply_limit;
+        if client.about.has_lost_replies {
+            client.replies = ReplyMode::Off;
+        }
+        // A reply with jobs counts as a delivery only if GETJOB has asked for it.
+        let exec = client.last_command;
+        if spec.fetches_jobs() {
+            client.last_command = Some(spec);
+        }
+        Some(((spec, words), exec))
+    }
+
+    /// No command of an EXEC can run now. False if some are left.
+    #[inline]
+    pub(in crate::net) fn pause_exec(&mut self, slot: u32) -> bool {
+        let client = self.acting(slot);
+        if client.is_blocked() || client.closing != Closing::No {
+            return client.about.executing.is_empty();
+        }
+        if client.about.has_lost_replies {
             self.log_eviction(slot);
-            self.connections.close(slot, Closing::Now);
+            self.close(slot, Closing::Now);
         }
         true
     }
@@ -94,34 +119,18 @@ impl Server {
     /// Refuses a command before it runs or is queued. EXEC then runs nothing.
     #[cold]
     pub(in crate::net) fn reject(&mut self, slot: u32, text: &[u8]) {
-        if let Some(transaction) = &mut self.connections.acting(slot).about.transaction {
+        if let Some(transaction) = &mut self.acting(slot).about.transaction {
             transaction.failed = true;
         }
-        self.connections.refuse(slot, text);
-    }
-
-    /// Repeats the checks whose outcome may have changed since the commands were queued.
-    fn check_again(&mut self, slot: u32, transaction: &Transaction) -> Result<(), Vec<u8>> {
-        let is_restricted = self.security.is_restricted(self.connections.acting(slot));
-        for (spec, words) in &transaction.commands {
-            if let Some(why) = self.storage.aof_failure().filter(|_| spec.needs_working_aof()) {
-                return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
-            }
-            if is_restricted {
-                self.security.authorize_queued(
-                    self.connections.acting(slot),
-                    spec,
-                    words.iter().map(Vec::as_slice),
-                    &self.engine,
-                    self.reactor.now(),
-                )?;
-            }
-        }
-        Ok(())
+        self.refuse(slot, text);
     }
 }
 
 impl Transaction {
+    pub(in crate::net) fn commands(&self) -> &[QueuedCommand] {
+        &self.commands
+    }
+
     /// Keeps a command for EXEC.
     pub(in crate::net) fn keep(
         &mut self,

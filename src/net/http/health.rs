@@ -57,7 +57,7 @@ impl Server {
             refused: self.engine.cluster_info().refused,
             starting: self.is_starting(),
             lacks_seeds: self.engine.lacks_seeds(),
-            paused: self.paused_until.map(|until| until.since(self.reactor.now())),
+            paused: self.connections.paused_until().map(|until| until.since(self.reactor.now())),
             aof_failure: self.storage.aof_failure().map(str::to_owned),
             out_of_memory: !self.storage.is_loading() && self.is_out_of_memory(),
         }

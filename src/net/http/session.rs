@@ -183,7 +183,13 @@ impl Server {
         let (ours, theirs) = net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         theirs.set_nonblocking(true)?;
-        let slot = self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer);
+        let slot = self.connections.admit(
+            Stream::Unix(mio::net::UnixStream::from_std(ours)),
+            peer,
+            self.reactor.registry(),
+            &self.config,
+            self.telemetry.traffic(),
+        );
         let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
         self.connections.acting(slot).about.relayed = Some(deliveries);
         Ok(theirs)

@@ -92,11 +92,6 @@ impl Security {
         &self.users
     }
 
-    /// Whether clients can run commands without logging in.
-    pub(in crate::net) fn is_open(&self) -> bool {
-        self.is_open
-    }
-
     pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
         let refusal = self.refusals.front().map(|(at, ..)| *at);
         [refusal, self.lookups.next_deadline(), self.next_certificate_check(config)]

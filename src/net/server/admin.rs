@@ -1,20 +1,25 @@
-//! CONFIG: telling, changing and storing the parameters.
+//! What operators ask of the whole server: CONFIG, ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls of the HTTP thread.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::step::Requester;
 use crate::admin::internal::InfoSource;
+use crate::command::internal::CommandError;
+use crate::command::internal::integer;
 use crate::config::{Configuration, SetError, Setting, SettingSet};
 use crate::engine::internal::{Control, Input, Request, UnresolvedSeeds};
 use crate::engine::{Persistence, UsersChange};
-use crate::net::connections::client_budget;
+use crate::net::connections::{Closing, client_budget};
 use crate::net::process::{self, os_text};
+use crate::net::reactor::Ending;
 use crate::net::secrets;
 use crate::net::security::AclChange;
 use crate::net::server::Server;
 use crate::net::storage::{AofError, Purpose};
 use crate::net::telemetry::OwnerStats;
 use crate::resp::Value;
-use crate::types::Args;
+use crate::types::{Args, Millis};
 
 /// Parameters that only mean something together: a key without its certificate is none.
 const TLS: [Setting; 7] = [
@@ -28,6 +33,8 @@ const TLS: [Setting; 7] = [
 ];
 const SEAL: [Setting; 4] =
     [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
+
+const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
 
 impl Server {
     pub(in crate::net) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
@@ -93,8 +100,9 @@ impl Server {
         self.config_file.note_change(parameter);
         self.telemetry.configure(&self.config);
         self.security.configure(&self.config, &mut self.connections);
-        self.guard.budget = client_budget(&self.config);
-        self.effects.set_reply_limit(self.guard.budget);
+        let budget = client_budget(&self.config);
+        self.connections.set_budget(budget);
+        self.effects.set_reply_limit(budget);
         if parameter == Setting::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }
@@ -336,12 +344,105 @@ impl Server {
     pub(in crate::net) fn info_source(&self) -> InfoSource<'_> {
         let (engine, config, now) = (&self.engine, &self.config, self.reactor.now());
         let owners = OwnerStats {
-            clients: self.connections.facts(engine, config, self.paused_until),
+            clients: self.connections.facts(engine, config),
             bus: self.peers.facts(),
             loading: self.storage.loading(),
             aof: self.storage.aof_facts(now),
             spill: self.storage.spill_facts(engine, config),
         };
         self.telemetry.info_source(owners, engine, config, now)
+    }
+
+    /// The loop ends with this turn. Nothing that the client sent behind the command is run: it would be confirmed
+    /// and lost.
+    fn end(&mut self, slot: u32, ending: Ending) {
+        self.reactor.end(ending);
+        self.connections.close(slot, Closing::AfterReply);
+    }
+
+    pub(super) fn shutdown_command(&mut self, slot: u32, args: &Args<'_>) {
+        match args.get(1) {
+            None if args.len() == 1 => self.end(slot, Ending::Shutdown),
+            Some(word) if args.len() == 2 && word.eq_ignore_ascii_case(b"NOSAVE") => {
+                self.end(slot, Ending::NoSave);
+            }
+            Some(word) if args.len() == 2 && word.eq_ignore_ascii_case(b"REWRITE-AOF") => {
+                match self.rewrite_for_shutdown() {
+                    Ok(()) => self.end(slot, Ending::Shutdown),
+                    Err(error) => {
+                        tracing::error!(%error, "the append-only file cannot be rewritten");
+                        self.connections.refuse(slot, b"ERR Errors trying to SHUTDOWN. Check logs.");
+                    }
+                }
+            }
+            _ => self.connections.refuse(slot, &CommandError::Syntax.text()),
+        }
+    }
+
+    pub(in crate::net) fn debug(&mut self, slot: u32, args: &Args<'_>) {
+        let word = args.at(1).to_ascii_lowercase();
+        match (word.as_slice(), args.len()) {
+            (b"flushall", _) => self.ask_engine(Requester { slot, listing: None }, Request::FlushAll),
+            (b"sleep", 3) => self.debug_sleep(slot, args.at(2)),
+            (b"error", 3) => self.connections.refuse(slot, args.at(2)),
+            (b"loadaof", 2) => self.debug_load_aof(slot),
+            (b"audit", 2) => match self.engine.audit() {
+                Ok(()) => self.connections.reply_ok(slot),
+                Err(contradiction) => {
+                    self.connections.refuse(slot, format!("ERR {contradiction}").as_bytes())
+                }
+            },
+            (b"loop-histogram", 2) => {
+                let rows = self.telemetry.loop_histogram();
+                self.connections.reply(slot, rows);
+            }
+            (b"loop-cpu", 2) => {
+                self.connections.reply(slot, self.telemetry.take_loop_cpu());
+            }
+            (b"restart", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::Restart),
+            (b"crash-and-recover", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::CrashAndRestart),
+            (b"segfault" | b"assert" | b"oom", 2) => {
+                panic!("DEBUG {} asked for a crash", String::from_utf8_lossy(&word).to_uppercase())
+            }
+            _ => {
+                let start = b"ERR Unknown DEBUG subcommand or wrong number of arguments for '".as_slice();
+                self.connections.refuse(slot, &[start, args.at(1), b"'"].concat());
+            }
+        }
+    }
+
+    /// Forgets everything and takes it from the append-only file.
+    fn debug_load_aof(&mut self, slot: u32) {
+        if !self.config.appendonly {
+            return self.connections.refuse(slot, b"ERR the append-only file is off");
+        }
+        match self.load_again() {
+            Ok(()) => self.connections.reply_ok(slot),
+            Err(error) => {
+                tracing::error!(%error, "DEBUG LOADAOF failed");
+                self.connections.refuse(slot, b"ERR Error trying to load the AOF file. Check server logs.");
+            }
+        }
+    }
+
+    /// Stops the whole server for a time; text counts as zero.
+    fn debug_sleep(&mut self, slot: u32, seconds: &[u8]) {
+        let seconds: f64 =
+            std::str::from_utf8(seconds).ok().and_then(|text| text.parse().ok()).unwrap_or(0.0);
+        // An absurd time is no time: nobody wants a server that sleeps for ever.
+        std::thread::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+        self.connections.reply_ok(slot);
+    }
+
+    fn debug_restart(&mut self, slot: u32, delay: Option<&[u8]>, ending: fn(Millis) -> Ending) {
+        match delay.map_or(Ok(0), integer) {
+            Ok(delay) => match ending(Millis(delay.max(0) as u64)) {
+                Ending::Restart(_) if self.config_file.keep_changes(&self.config).is_err() => {
+                    self.connections.refuse(slot, CANNOT_RESTART)
+                }
+                ending => self.end(slot, ending),
+            },
+            Err(error) => self.connections.refuse(slot, &error.text()),
+        }
     }
 }

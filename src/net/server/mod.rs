@@ -9,28 +9,23 @@ mod requests;
 mod step;
 
 use std::io;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use mio::Events;
 
 use super::allocator::Slack;
 use super::config_file::ConfigFile;
-use super::connections::{Closing, Connections, Guard, client_budget};
+use super::connections::{Action, Closing, Connections, client_budget};
 use super::http::Mailbox;
 use super::peers::{Carrier, Peers};
 use super::reactor::tokens::Source;
 use super::reactor::{Ending, Reactor, Signal};
 use super::security::Security;
-use super::socket::listener::Listener;
-use super::socket::tls::Acceptor;
 use super::storage::{Aof, AofError, Storage};
 use super::telemetry::{Telemetry, notify};
 use super::tokens;
-use crate::command::internal::CommandTable;
 use crate::config::Configuration;
-use crate::engine::internal::{Control, Effects, Engine, Input};
-use crate::types::{Millis, UnixMillis};
+use crate::engine::internal::{Control, Effects, Engine, Input, SpillInput};
 
 pub(in crate::net) use requests::Waiting;
 pub(in crate::net) use requests::without_waiting;
@@ -39,31 +34,19 @@ pub(in crate::net) use step::Requester;
 /// Everything that runs on the loop's thread.
 pub(crate) struct Server {
     pub(in crate::net) reactor: Reactor,
-    pub(in crate::net) listeners: Vec<Listener>,
     pub(in crate::net) engine: Engine,
     pub(in crate::net) effects: Effects,
     pub(in crate::net) connections: Connections,
     pub(in crate::net) peers: Peers,
     pub(in crate::net) config: Configuration,
     pub(in crate::net) config_file: ConfigFile,
-    pub(in crate::net) accept_again: Vec<usize>,
 
     pub(in crate::net) storage: Storage,
     pub(in crate::net) telemetry: Telemetry,
 
     pub(in crate::net) http: Option<Mailbox>,
-    pub(in crate::net) guard: Guard,
     pub(in crate::net) security: Security,
-    /// What encrypted connections share, if they are served.
-    pub(in crate::net) tls: Option<Rc<Acceptor>>,
 
-    /// Read buffer that all connections share: an idle connection holds none.
-    pub(in crate::net) scratch: Box<[u8]>,
-    /// Requests about jobs and queues are held back until then (CLIENT PAUSE).
-    pub(in crate::net) paused_until: Option<UnixMillis>,
-    /// The start barrier was closed when it was last looked at.
-    pub(in crate::net) holds_clients: bool,
-    next_housekeeping: UnixMillis,
     pub(in crate::net) slack: Slack,
 }
 
@@ -76,63 +59,58 @@ pub(crate) enum RunError {
     Aof(AofError),
 }
 
-pub(in crate::net) const READ_BUFFER: usize = 64 * 1024;
 const EVENTS: usize = 256;
-/// How often idle clients and soft limits are looked at, if there is anything to look at.
-const HOUSEKEEPING: Millis = Millis(1000);
 
-/// What the server is made of; see `net::start`.
-pub(crate) struct Parts {
-    pub(crate) reactor: Reactor,
-    pub(crate) listeners: Vec<Listener>,
-    pub(crate) peers: Peers,
-    pub(crate) engine: Engine,
-    pub(crate) config: Configuration,
-    pub(crate) config_file: ConfigFile,
-    pub(crate) commands: CommandTable,
-    pub(crate) storage: Storage,
-    pub(crate) telemetry: Telemetry,
-    pub(crate) http: Option<Mailbox>,
-
-    pub(crate) tls: Option<Rc<Acceptor>>,
+/// What the server is made of; see `net::assemble`.
+pub(in crate::net) struct Parts {
+    pub(in crate::net) reactor: Reactor,
+    pub(in crate::net) engine: Engine,
+    pub(in crate::net) config: Configuration,
+    pub(in crate::net) config_file: ConfigFile,
+    pub(in crate::net) connections: Connections,
+    pub(in crate::net) peers: Peers,
+    pub(in crate::net) storage: Storage,
+    pub(in crate::net) security: Security,
+    pub(in crate::net) telemetry: Telemetry,
+    pub(in crate::net) http: Option<Mailbox>,
 }
 
 impl Server {
-    pub(crate) fn new(mut parts: Parts) -> io::Result<Server> {
-        for (offset, listener) in parts.listeners.iter_mut().enumerate() {
-            listener.register(parts.reactor.registry(), tokens::listener(offset))?;
+    pub(in crate::net) fn new(parts: Parts) -> io::Result<Server> {
+        let Parts {
+            reactor,
+            engine,
+            config,
+            config_file,
+            connections,
+            mut peers,
+            storage,
+            security,
+            telemetry,
+            http,
+        } = parts;
+        if !storage.is_loading() {
+            peers.listen(reactor.registry())?;
         }
-        if !parts.storage.is_loading() {
-            parts.peers.listen(parts.reactor.registry())?;
-        }
-        let now = parts.reactor.now();
+        let (effects, slack) = (Effects::new().with_reply_limit(client_budget(&config)), Slack::default());
         Ok(Server {
-            reactor: parts.reactor,
-            listeners: parts.listeners,
-
-            engine: parts.engine,
-            effects: Effects::new().with_reply_limit(client_budget(&parts.config)),
-            connections: Connections::default(),
-            peers: parts.peers,
-
-            storage: parts.storage,
-            telemetry: parts.telemetry,
-            http: parts.http,
-            guard: Guard::new(&parts.config),
-            security: Security::new(parts.commands, parts.tls.clone()),
-            tls: parts.tls,
-
-            config: parts.config,
-            config_file: parts.config_file,
-            accept_again: Vec::new(),
-
-            scratch: vec![0; READ_BUFFER].into_boxed_slice(),
-            paused_until: None,
-            holds_clients: false,
-            next_housekeeping: now,
-
-            slack: Slack::default(),
+            reactor,
+            engine,
+            effects,
+            config,
+            config_file,
+            connections,
+            peers,
+            storage,
+            security,
+            telemetry,
+            http,
+            slack,
         })
+    }
+
+    pub(in crate::net) fn config(&self) -> &Configuration {
+        &self.config
     }
 
     /// Runs until shutdown.
@@ -163,13 +141,16 @@ impl Server {
     fn turn(&mut self, events: &Events) {
         self.drop_vanished(events);
         self.advance();
-        self.read_encrypted_again();
-        let resumed = std::mem::take(&mut self.connections.resume);
+        let resumed = self.connections.take_resumed();
         let resumed_links = self.peers.take_resumed_links();
         for event in events {
             self.event(event);
         }
-        self.go_on(resumed);
+        self.connections.accept_waiting(self.reactor.registry(), &self.config, self.telemetry.traffic());
+        for slot in resumed {
+            let action = self.connections.resume(slot);
+            self.apply(slot, action);
+        }
         self.peers.accept_waiting(Carrier::new(&self.reactor, &self.config));
         for slot in resumed_links {
             if self.peers.resume(slot) {
@@ -185,7 +166,7 @@ impl Server {
             self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
         }
         self.storage.maintain_nodes_file(&self.engine, self.reactor.now());
-        self.end_pause();
+        self.connections.end_pause();
         self.follow_barrier();
         self.security.answer_failed_logins(&mut self.connections);
         self.housekeeping();
@@ -206,16 +187,13 @@ impl Server {
     /// How long until something is due; `None` is for ever.
     fn time_to_sleep(&mut self) -> Option<Duration> {
         let asked = self.http.as_ref().is_some_and(Mailbox::is_due);
-        let urgent = self.reactor.is_catching_up() || self.connections.held() > self.guard.budget;
-        if asked || urgent || self.storage.is_loading() {
+        if asked || self.reactor.is_catching_up() || self.storage.is_loading() {
             return Some(Duration::ZERO);
         }
-        let housekeeping = self.needs_housekeeping().then_some(self.next_housekeeping);
+
         let deadlines = [
             self.engine.next_deadline(),
-            self.connections.next_renewal(),
-            self.paused_until,
-            housekeeping,
+            self.connections.next_deadline(&self.config),
             self.peers.next_deadline(),
             self.storage.next_deadline(&self.engine),
             self.security.next_deadline(&self.config),
@@ -226,8 +204,7 @@ impl Server {
 
     /// Whether something is left of what clients and nodes have sent.
     fn has_work(&self) -> bool {
-        let unread = self.tls.as_ref().is_some_and(|tls| tls.has_unread());
-        unread || !self.connections.resume.is_empty() || self.peers.has_work()
+        self.connections.has_work() || self.peers.has_work()
     }
 
     /// Lets due timers act.
@@ -259,9 +236,17 @@ impl Server {
 
     fn event(&mut self, event: &mio::event::Event) {
         match tokens::source(event.token()) {
-            Source::Client(slot) => self.client_event(slot, event),
+            Source::Client(slot) => {
+                let action = self.connections.take_event(slot, event);
+                self.apply(slot, action);
+            }
             Source::Link(slot) => self.link_event(slot, event),
-            Source::Listener(offset) => self.accept(offset),
+            Source::Listener(offset) => self.connections.accept(
+                offset,
+                self.reactor.registry(),
+                &self.config,
+                self.telemetry.traffic(),
+            ),
             Source::BusListener(offset) => {
                 self.peers.accept(offset, Carrier::new(&self.reactor, &self.config))
             }
@@ -277,26 +262,6 @@ impl Server {
         }
     }
 
-    fn client_event(&mut self, slot: u32, event: &mio::event::Event) {
-        let Some(client) = self.connections.get_mut(slot) else { return };
-        if client.is_draining() {
-            return self.part(slot);
-        }
-        if event.is_writable() && (!client.output.is_empty() || client.stream.has_unsent()) {
-            self.connections.mark_dirty(slot);
-        }
-        if event.is_readable() || event.is_read_closed() || event.is_error() {
-            let client = self.connections.acting(slot);
-            client.readable = true;
-            // A read that drains the socket stops before it would see the end of file.
-            client.read_closed |= event.is_read_closed();
-            // One that goes on from the last turn has its share of this one coming.
-            if !client.resuming {
-                self.serve(slot);
-            }
-        }
-    }
-
     fn signal(&mut self, offset: usize) {
         match self.reactor.receive_signal(offset) {
             Some(Signal::Shutdown(name)) => {
@@ -308,30 +273,6 @@ impl Server {
         }
     }
 
-    /// Encrypted connections that had no turn yet, or hold back what their sockets have told already.
-    fn read_encrypted_again(&mut self) {
-        let Some(tls) = &self.tls else { return };
-        for slot in tls.take_unread() {
-            if let Some(client) = self.connections.get_mut(slot) {
-                client.readable = true;
-                self.connections.mark_resume(slot);
-            }
-        }
-    }
-
-    /// Goes on with clients that ran out of budget in the turn before, or were unblocked with requests pending.
-    fn go_on(&mut self, resumed: Vec<u32>) {
-        for offset in std::mem::take(&mut self.accept_again) {
-            self.accept(offset);
-        }
-        for slot in resumed {
-            if let Some(client) = self.connections.get_mut(slot) {
-                client.resuming = false;
-                self.serve(slot);
-            }
-        }
-    }
-
     /// Writes all output, and closes who is to be closed: the one place where anything leaves. Other nodes come first,
     /// since clients wait for what these answer.
     pub(in crate::net) fn flush_dirty(&mut self) {
@@ -339,9 +280,11 @@ impl Server {
             slots.into_iter().for_each(|slot| self.connections.close(slot, Closing::Now));
         }
         self.peers.flush(&self.reactor);
-        while !self.connections.dirty.is_empty() {
-            for slot in std::mem::take(&mut self.connections.dirty) {
-                self.flush(slot);
+        while let Some(dirty) = self.connections.take_dirty() {
+            for slot in dirty {
+                let action =
+                    self.connections.flush(slot, &self.storage, &self.config, self.telemetry.traffic());
+                self.apply(slot, action);
             }
         }
         // What closing clients made the engine say.
@@ -350,98 +293,25 @@ impl Server {
         self.peers.recycle_slots();
     }
 
-    fn flush(&mut self, slot: u32) {
-        let Some(client) = self.connections.get_mut(slot) else { return };
-        client.dirty = false;
-        if self.connections.is_held(slot, &self.storage) {
-            return;
-        }
-        let Some(client) = self.connections.get_mut(slot) else { return };
-        let result = if client.closing == Closing::Now { Ok(0) } else { client.flush() };
-        if !client.output.is_empty() || client.counted > 0 {
-            self.connections.count_held(slot);
-        }
-        let client = self.connections.acting(slot);
-        match result {
-            Ok(written) => {
-                if written > 0 {
-                    client.handed.wrote(written);
-                    client.last_interaction = self.reactor.now();
-                    self.telemetry.traffic().count_output(written);
-                }
-                let done = client.output.is_empty() && !client.stream.has_unsent();
-                let unread = client.output.next_spilled();
-                if client.closing == Closing::Now || unread.is_some_and(|body| body.failure().is_some()) {
-                    self.close_now(slot);
-                } else if client.closing == Closing::AfterReply && done && client.awaiting.is_empty() {
-                    self.part(slot);
-                } else if !done || client.over_soft_limit.is_some() {
-                    if unread.is_some() {
-                        self.connections.await_body(slot);
-                    }
-                    self.check_output_limit(slot);
-                }
-            }
-            Err(error) => {
-                tracing::debug!(%error, peer = client.about.peer, "Writing to client");
-                client.note_error(&error);
-                self.close_now(slot);
-            }
-        }
-    }
-
-    fn end_pause(&mut self) {
-        if self.paused_until.is_some_and(|until| until <= self.reactor.now()) {
-            self.paused_until = None;
-            tracing::info!("Clients are no longer paused");
-            self.resume_held_clients();
-        }
-    }
-
-    pub(in crate::net) fn resume_held_clients(&mut self) {
-        for slot in self.connections.slots() {
-            let client = self.connections.acting(slot);
-            if client.readable || !client.input.is_empty() || client.read_closed || client.reader.has_begun()
-            {
-                self.connections.mark_resume(slot);
-            }
-        }
-    }
-
-    fn needs_housekeeping(&self) -> bool {
-        self.config.timeout.0 > 0 || self.config.client_output_buffer_limit.soft.0 > 0
-    }
-
     /// What is done from time to time while there are turns: idle clients, soft limits, memory in use.
     fn housekeeping(&mut self) {
         self.slack.used(self.engine.memory_use().total(), self.engine.job_count());
-        self.relieve_connections();
+        for slot in self.connections.eviction_order() {
+            let action = self.connections.evict(slot);
+            self.apply(slot, action);
+        }
         // The loop does not sleep while one is due.
         if self.storage.next_rewrite().is_some_and(|at| at <= self.reactor.now()) {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
         if self.telemetry.is_memory_report_due(self.reactor.now()) {
-            self.connections.slots().into_iter().for_each(|slot| self.connections.count_held(slot));
+            self.connections.count_all_held();
             self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
             self.telemetry.saw_memory(self.engine.memory_use().total());
             self.follow_wall_clock();
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
-        if !self.needs_housekeeping() || self.reactor.now() < self.next_housekeeping {
-            return;
-        }
-        self.next_housekeeping = self.reactor.now() + HOUSEKEEPING;
-        let limit = Millis::from_secs(self.config.timeout.0);
-        for slot in self.connections.slots() {
-            let client = self.connections.acting(slot);
-            let idle = limit.0 > 0 && self.reactor.now().since(client.last_interaction) > limit;
-            if idle && !client.is_blocked() && !client.is_monitor {
-                tracing::debug!(peer = client.about.peer, "Closing idle client");
-                self.close_now(slot);
-            } else if !client.output.is_empty() {
-                self.check_output_limit(slot);
-            }
-        }
+        self.connections.timed_out(&self.config).into_iter().for_each(|slot| self.close_now(slot));
     }
 
     /// Tells the log and the service manager whether the server is ready.
@@ -450,6 +320,41 @@ impl Server {
             notify::tell(notify::State::Loading);
         } else {
             notify::ready(&self.config, self.security.users().is_open(None));
+        }
+    }
+
+    #[inline]
+    fn apply(&mut self, slot: u32, action: Action) {
+        match action {
+            Action::Wait => {}
+            Action::Serve => self.serve(slot),
+            Action::Close => self.close_now(slot),
+        }
+    }
+
+    /// Closes a connection, and tells the engine what was pending on it.
+    fn close_now(&mut self, slot: u32) {
+        let Some(closed) = self.connections.close_now(slot, self.reactor.registry()) else { return };
+        self.cancel(closed.requests);
+        for job in &closed.unread {
+            self.step(Input::Spill(SpillInput::Postpone(job)));
+        }
+        if !closed.lost.is_empty() {
+            self.step(Input::NotReached { jobs: &closed.lost });
+        }
+    }
+
+    /// Whether the start barrier is closed, so that no client is served. While the AOF loads, the commands that need it are
+    /// refused instead.
+    #[inline]
+    pub(in crate::net) fn is_starting(&self) -> bool {
+        self.engine.is_starting() && !self.storage.is_loading()
+    }
+
+    fn follow_barrier(&mut self) {
+        let is_starting = self.is_starting();
+        if self.connections.set_barrier(is_starting) {
+            self.http.iter().for_each(|http| http.hold_requests(is_starting));
         }
     }
 }

@@ -1,16 +1,16 @@
-//! From one request to its execution: who may run what, in the published order of checks.
+//! The path of a request: from the bytes that a connection has read, through the published order of checks, to the engine or
+//! to the owner that answers it.
 
 use super::Server;
 use super::step::Requester;
-use crate::admin::trace_line;
-use crate::command::internal::{CommandError, CommandSpec, Runs, refusal_text};
-use crate::command::{self, Flags};
+use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
+use crate::command::{self, Flags, write_command_info};
 use crate::engine::internal::{Input, Refusal, Reply, Request};
 use crate::engine::{GetJob, Wait};
-use crate::net::connections::ReplyMode;
+use crate::net::connections::{Budget, QueuedCommand, Ran};
 use crate::net::security::{Authorized, Denial, Lookup, ReadyCommand, Standing};
 use crate::net::telemetry::Timing;
-use crate::resp::Value;
+use crate::resp::{Next, RequestReader, Value};
 use crate::types::{Args, Span};
 
 /// Whether a command may wait before it answers.
@@ -37,22 +37,81 @@ impl From<CommandError> for NotAdmitted {
 }
 
 impl Server {
+    /// Runs what a client has sent, and reads more, until it is drained, held or over its budget.
+    pub(super) fn serve(&mut self, slot: u32) {
+        if !self.continue_exec(slot) {
+            return;
+        }
+        let mut reading = self.connections.begin_reading(slot);
+        while let Some((bytes, reader, budget)) =
+            self.connections.next_input(&mut reading, self.telemetry.traffic())
+        {
+            let ran = self.run_requests(slot, reader, bytes, budget);
+            self.connections.keep_rest(&mut reading, ran);
+        }
+        let withdrawn = self.connections.end_reading(reading);
+        if !withdrawn.is_empty() {
+            self.cancel(withdrawn);
+        }
+    }
+
+    /// Runs the requests in `buffer` one after the other.
+    fn run_requests(
+        &mut self,
+        slot: u32,
+        reader: &mut RequestReader,
+        buffer: &[u8],
+        budget: &mut Budget,
+    ) -> Ran {
+        let mut at = 0;
+        loop {
+            let rest = &buffer[at..];
+            if self.reactor.ending().is_some() || !self.connections.may_run(slot, budget, reader, rest) {
+                return Ran::Held { at };
+            }
+            match reader.next(rest) {
+                Ok(Next::Request { .. })
+                    if (self.connections.paused_until().is_some()
+                        || self.storage.throttles()
+                        || self.is_starting())
+                        && self.must_pause(&reader.args(rest)) =>
+                {
+                    self.connections.acting(slot).pause();
+                    return Ran::Held { at };
+                }
+                Ok(Next::Request { end }) => {
+                    let before = self.engine.effort();
+                    self.execute(slot, reader.args(rest));
+                    reader.finish();
+                    at += end;
+                    budget.charge(self.engine.effort().since(before));
+                }
+                Ok(Next::NeedMore { keep }) => return Ran::NeedMore { at, keep },
+                Err(error) => {
+                    self.connections.refuse_garbage(slot, error);
+                    return Ran::Held { at: buffer.len() };
+                }
+            }
+        }
+    }
+
+    /// Whether a request must wait until CLIENT PAUSE is over, bodies have moved to disk, or the start barrier has opened.
+    #[cold]
+    fn must_pause(&self, args: &Args<'_>) -> bool {
+        let is_paused = self.connections.paused_until().is_some();
+        let waits = if is_paused { CommandSpec::waits_for_pause } else { CommandSpec::brings_bodies };
+        self.is_starting() || command::internal::resolve(self.security.commands(), args).is_ok_and(waits)
+    }
+
     /// Runs one request of a client, and answers it unless it blocks.
     pub(in crate::net) fn execute(&mut self, slot: u32, args: Args<'_>) {
         match self.admit_command(slot, &args) {
             Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::Allowed),
             Ok(None) => {}
-            Err(NotAdmitted::Refused(error)) => self.reject(slot, &error.text()),
+            Err(NotAdmitted::Refused(error)) => self.connections.reject(slot, &error.text()),
             Err(NotAdmitted::Restricted(spec)) => self.execute_within_limits(slot, spec, args),
         }
-        let client = self.connections.acting(slot);
-        if !client.is_blocked() {
-            client.end_skip();
-        } else if client.last_command.is_some_and(CommandSpec::adds_a_job) && client.replies == ReplyMode::On
-        {
-            // Others may be added while its copies are made, so that one connection can keep a cluster busy.
-            self.connections.await_answer(slot);
-        }
+        self.connections.end_command(slot);
     }
 
     /// The checks before a command runs; `None` if it was kept for EXEC instead.
@@ -77,7 +136,7 @@ impl Server {
     #[cold]
     #[inline(never)]
     fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
-        let is_queued = self.connections.acting(slot).about.transaction.is_some();
+        let is_queued = self.connections.acting(slot).is_in_transaction();
         if is_queued
             && let Err(text) = self.security.authorize_queued(
                 self.connections.acting(slot),
@@ -87,12 +146,12 @@ impl Server {
                 self.reactor.now(),
             )
         {
-            return self.reject(slot, &text);
+            return self.connections.reject(slot, &text);
         }
         match self.admit_now(slot, spec, &args) {
             Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::WithinLimits),
             Ok(None) => {}
-            Err(error) => self.reject(slot, &error.text()),
+            Err(error) => self.connections.reject(slot, &error.text()),
         }
     }
 
@@ -105,7 +164,7 @@ impl Server {
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, CommandError> {
         let client = self.connections.acting(slot);
-        client.last_command = Some(spec);
+        client.set_last_command(Some(spec));
         if spec.needs_working_aof()
             && let Some(why) = self.storage.aof_failure()
         {
@@ -114,15 +173,10 @@ impl Server {
         if self.storage.is_loading() && !spec.is_allowed_while_loading() {
             return Err(CommandError::Loading);
         }
-        match client.about.transaction.as_mut() {
-            Some(transaction) if !spec.flags.has(Flags::AT_ONCE) => {
-                transaction.keep(spec, args)?;
-                self.connections.count_held(slot);
-                self.connections.reply(slot, Value::status("QUEUED"));
-                Ok(None)
-            }
-            _ => Ok(Some(spec)),
+        if client.is_in_transaction() && !spec.flags.has(Flags::AT_ONCE) {
+            return self.connections.queue_command(slot, spec, args).map(|()| None);
         }
+        Ok(Some(spec))
     }
 
     /// Runs a command and keeps the books about it.
@@ -136,8 +190,8 @@ impl Server {
         if self.security.has_audit_log() {
             self.security.audit(self.connections.acting(slot), spec, &args, self.reactor.clock().now_us());
         }
-        if !self.connections.monitors.is_empty() {
-            self.show_monitors(slot, spec, &args);
+        if self.connections.has_monitors() {
+            self.connections.show_monitors(slot, spec, &args, self.reactor.clock().now_us());
         }
         match self.telemetry.begin(spec, args.len()) {
             Timing::Untimed => self.run_spec(slot, spec, args, waiting),
@@ -235,21 +289,144 @@ impl Server {
         self.step_for(Some(requester), Input::Request { client, request });
     }
 
-    /// Shows the command to everybody who watches (MONITOR), before it runs.
-    fn show_monitors(&mut self, slot: u32, spec: &CommandSpec, args: &Args<'_>) {
-        let client = self.connections.acting(slot);
-        let peer = match client.about.peer.strip_suffix(":0") {
-            Some(path) if client.stream.is_unix() => format!("unix:{path}"),
-            _ => client.about.peer.clone(),
-        };
-        let mut line = Vec::new();
-        trace_line(self.reactor.clock().now_us(), &peer, spec.name, args.iter(), &mut line);
-        for monitor in self.connections.monitors.clone() {
-            if let Some(client) = self.connections.get_mut(monitor) {
-                client.output.bytes_mut().extend_from_slice(&line);
-                self.connections.mark_dirty(monitor);
+    /// Runs a command that needs connections, files or the process.
+    fn run_in_shell(&mut self, slot: u32, command: ShellCommand, args: Args<'_>) {
+        match command {
+            ShellCommand::Auth => {
+                let is_provisional = self.awaits_users();
+                self.security.auth(
+                    slot,
+                    &args,
+                    &mut self.connections,
+                    &self.engine,
+                    &self.config,
+                    is_provisional,
+                );
+            }
+            ShellCommand::Ping => self.connections.ping(slot, &args),
+            ShellCommand::Echo => self.connections.reply(slot, Value::bulk(args.at(1))),
+            ShellCommand::Select => self.connections.select(slot, args.at(1)),
+            ShellCommand::Quit => self.connections.quit(slot),
+            ShellCommand::Reset => self.connections.reset(slot),
+            ShellCommand::HelloHandshake => {
+                let is_provisional = self.awaits_users();
+                self.security.handshake(
+                    slot,
+                    &args,
+                    &mut self.connections,
+                    &self.engine,
+                    &self.config,
+                    is_provisional,
+                );
+            }
+            ShellCommand::Info => {
+                let info = self.info(&args);
+                self.connections.reply(slot, info);
+            }
+            ShellCommand::Config => self.config_command(slot, &args),
+            ShellCommand::Client => {
+                let withdrawn = self.connections.client_command(slot, args);
+                self.cancel(withdrawn);
+            }
+            ShellCommand::Acl => self.acl_command(slot, &args),
+            ShellCommand::Slowlog => {
+                let answer = self.telemetry.slowlog_command(&args);
+                self.connections.reply(slot, answer);
+            }
+            ShellCommand::Latency => {
+                let answer = self.telemetry.latency_command(&args, self.reactor.now());
+                self.connections.reply(slot, answer);
+            }
+            ShellCommand::Monitor => self.connections.monitor(slot),
+            ShellCommand::Debug => self.debug(slot, &args),
+            ShellCommand::Command => self.command(slot, &args),
+            ShellCommand::Time => self.time(slot),
+            ShellCommand::Shutdown => self.shutdown_command(slot, &args),
+            ShellCommand::Bgrewriteaof => match self.ask_for_rewrite() {
+                Ok(()) => self
+                    .connections
+                    .reply(slot, Value::status("Background append only file rewriting started")),
+                Err(text) => self.connections.refuse(slot, text),
+            },
+            ShellCommand::Multi => self.connections.multi(slot),
+            ShellCommand::Exec => self.exec(slot),
+            ShellCommand::Discard => self.connections.discard(slot),
+            ShellCommand::Watch => self.connections.watch(slot),
+            ShellCommand::Unwatch | ShellCommand::Readonly | ShellCommand::Readwrite => {
+                self.connections.reply_ok(slot)
             }
         }
+    }
+
+    fn command(&mut self, slot: u32, args: &Args<'_>) {
+        let protocol = self.connections.acting(slot).protocol();
+        if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"info")) {
+            return self.connections.reply_with(slot, |protocol, out| {
+                write_command_info(self.security.commands(), args, protocol, out)
+            });
+        }
+        match command_reply(self.security.commands(), args, protocol) {
+            Ok(answer) => self.connections.reply(slot, answer),
+            Err(error) => self.connections.refuse(slot, &error.text()),
+        }
+    }
+
+    fn time(&mut self, slot: u32) {
+        let us = self.reactor.clock().now_us();
+        let parts = [us / 1_000_000, us % 1_000_000];
+        self.connections.reply(slot, parts.iter().map(|part| Value::bulk(part.to_string())).collect());
+    }
+
+    /// Whether logins are checked before the peers have told of changed users.
+    fn awaits_users(&self) -> bool {
+        self.storage.is_loading() && self.peers.is_closed() && !self.engine.is_alone()
+    }
+
+    /// EXEC: runs what was kept, one after the other. GETJOB takes what there is instead of waiting. ADDJOB waits for
+    /// its replicas, and other clients are served meanwhile.
+    fn exec(&mut self, slot: u32) {
+        let transaction = match self.connections.take_transaction(slot) {
+            Ok(transaction) => transaction,
+            Err(error) => return self.connections.refuse(slot, &error.text()),
+        };
+        if let Err(why) = self.check_again(slot, transaction.commands()) {
+            let text = [b"EXECABORT Transaction discarded because of: ", &why[..]].concat();
+            return self.connections.refuse(slot, &text);
+        }
+        self.connections.begin_exec(slot, transaction);
+        self.continue_exec(slot);
+    }
+
+    /// Runs what is left of an EXEC, until a command waits. False if something is left.
+    fn continue_exec(&mut self, slot: u32) -> bool {
+        while let Some(((spec, mut words), exec)) =
+            self.connections.next_of_exec(slot, self.effects.reply_limit())
+        {
+            let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+            self.run_command(slot, spec, Args::new(&spans, &[], &mut words), Waiting::Forbidden);
+            self.connections.acting(slot).set_last_command(exec);
+        }
+        self.connections.pause_exec(slot)
+    }
+
+    /// Repeats the checks whose outcome may have changed since the commands were queued.
+    fn check_again(&mut self, slot: u32, commands: &[QueuedCommand]) -> Result<(), Vec<u8>> {
+        let is_restricted = self.security.is_restricted(self.connections.acting(slot));
+        for (spec, words) in commands {
+            if let Some(why) = self.storage.aof_failure().filter(|_| spec.needs_working_aof()) {
+                return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
+            }
+            if is_restricted {
+                self.security.authorize_queued(
+                    self.connections.acting(slot),
+                    spec,
+                    words.iter().map(Vec::as_slice),
+                    &self.engine,
+                    self.reactor.now(),
+                )?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -196,7 +196,7 @@ impl Server {
             }
         }
         if self.storage.update_throttle(&self.engine) {
-            self.resume_held_clients();
+            self.connections.resume_held_clients();
         }
     }
 

@@ -29,7 +29,7 @@ impl Stream {
             Stream::Tcp(stream) => stream.register(registry, token, interest),
             Stream::Unix(stream) => stream.register(registry, token, interest),
             Stream::Tls(stream) => {
-                stream.slot = token.0 as u32;
+                stream.slot = Some(token.0 as u32);
                 stream.socket.register(registry, token, interest)
             }
         }

@@ -53,11 +53,11 @@ impl Acceptor {
         self.unread.take()
     }
 
-    fn may_shake_hands(&self, slot: u32) -> bool {
+    fn may_shake_hands(&self, slot: Option<u32>) -> bool {
         let left = self.steps.get();
         self.steps.set(left.saturating_sub(1));
         if left == 0 {
-            self.unread.borrow_mut().push(slot);
+            self.unread.borrow_mut().extend(slot);
         }
         left > 0
     }
@@ -85,7 +85,7 @@ pub(crate) struct TlsStream {
     tls: Tunnel,
     acceptor: Rc<Acceptor>,
     /// The slot of the client, once it has one.
-    pub(crate) slot: u32,
+    pub(super) slot: Option<u32>,
 }
 
 impl TlsStream {
@@ -97,7 +97,7 @@ impl TlsStream {
             socket,
             tls,
             acceptor: Rc::clone(acceptor),
-            slot: u32::MAX,
+            slot: None,
         })
     }
 
@@ -131,7 +131,7 @@ impl Read for TlsStream {
         })?;
         if filled > 0 && self.tls.has_ended() {
             // The next read tells the end, and nothing but this one would cause it.
-            self.acceptor.unread.borrow_mut().push(self.slot);
+            self.acceptor.unread.borrow_mut().extend(self.slot);
         }
         Ok(filled)
     }
