@@ -1,12 +1,15 @@
 //! Accepting client connections, or turning them away.
 
 use std::io::{self, Write as _};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mio::Registry;
 
 use super::Connections;
 use super::client::Closing;
+use super::deliveries::Deliveries;
 use crate::admin::Traffic;
 use crate::config::Configuration;
 use crate::net::reactor::tokens;
@@ -86,5 +89,24 @@ impl Connections {
         for offset in std::mem::take(&mut self.accept_again) {
             self.accept(offset, registry, config, traffic);
         }
+    }
+
+    /// Registers one end of a socket pair as the client of an HTTP session, and returns the other end.
+    pub(in crate::net) fn admit_session(
+        &mut self,
+        peer: String,
+        deliveries: Arc<Deliveries>,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) -> io::Result<UnixStream> {
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        theirs.set_nonblocking(true)?;
+        let slot =
+            self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer, registry, config, traffic);
+        let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
+        self.acting(slot).about.relayed = Some(deliveries);
+        Ok(theirs)
     }
 }

@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 
+use super::deliveries::Deliveries;
 use super::handed::{Handed, Leaving};
 use crate::acl::User;
 use crate::command::internal::CommandSpec;
-use crate::engine::ClientId;
-use crate::net::http::Deliveries;
+use crate::engine::internal::Request;
+use crate::engine::{ClientId, HandedJob};
 use crate::net::socket::stream::{ReadEnd, Stream};
 use crate::net::storage::Hold;
 use crate::resp::{Output, Protocol, RequestReader};
@@ -162,6 +163,10 @@ pub(crate) enum Closing {
     /// At the end of the turn.
     Now,
 }
+
+/// How much of a GETJOB's queue names is remembered.
+const MAX_QUEUES: usize = 8;
+pub(in crate::net) const MAX_NAME_LEN: usize = 256;
 
 /// Most blocks that one system call writes.
 const SLICES: usize = 64;
@@ -410,6 +415,48 @@ impl Client {
 
     pub(in crate::net) fn protocol(&self) -> Protocol {
         self.protocol
+    }
+
+    /// Remembers which queues a worker fetches from.
+    #[cold]
+    pub(in crate::net) fn note_fetched_queues(&mut self, request: &Request<'_>) {
+        let known = &mut self.about.fetched_queues;
+        match request {
+            Request::GetJob(get) => {
+                let names = || get.queues.iter().filter(|name| name.len() <= MAX_NAME_LEN).take(MAX_QUEUES);
+                if !known.iter().map(Vec::as_slice).eq(names()) {
+                    *known = names().map(<[u8]>::to_vec).collect();
+                }
+            }
+            Request::GetByPattern(get) if get.pattern.len() <= MAX_NAME_LEN => {
+                *known = vec![get.pattern.to_vec()]
+            }
+            _ => {}
+        }
+    }
+
+    /// The queues of its last GETJOB, if the dashboard is on.
+    pub(in crate::net) fn fetched_queues(&self) -> &[Vec<u8>] {
+        &self.about.fetched_queues
+    }
+
+    /// Whether it is blocked in GETJOB.
+    pub(in crate::net) fn waits_for_jobs(&self) -> bool {
+        self.is_blocked() && self.last_command.is_some_and(CommandSpec::fetches_jobs)
+    }
+
+    /// The deliveries that are remembered, the latest first, with their times.
+    pub(in crate::net) fn deliveries(&self) -> impl Iterator<Item = (HandedJob, UnixMillis)> {
+        self.handed.latest_first()
+    }
+
+    /// What CLIENT SETNAME has set.
+    pub(in crate::net) fn name(&self) -> &[u8] {
+        &self.about.name
+    }
+
+    pub(in crate::net) fn connected_at(&self) -> UnixMillis {
+        self.about.created
     }
 }
 

@@ -11,6 +11,7 @@
 mod accept;
 mod client;
 mod commands;
+mod deliveries;
 mod handed;
 mod input;
 mod limits;
@@ -49,6 +50,8 @@ pub(in crate::net) use client::Closing;
 pub(in crate::net) use client::ReplyMode;
 pub(in crate::net) use commands::BAD_NAME;
 
+pub(in crate::net) use client::MAX_NAME_LEN;
+pub(in crate::net) use deliveries::Deliveries;
 pub(in crate::net) use input::Budget;
 pub(in crate::net) use input::Ran;
 pub(in crate::net) use limits::client_budget;

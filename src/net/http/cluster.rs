@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::App;
+use super::call::Call;
 use super::caller::{Caller, queue_of};
 use super::mailbox::Unavailable;
 use super::response::Response;
@@ -199,19 +200,12 @@ impl App {
         search: &mut Option<JobSearch<'static>>,
         mut take: impl FnMut(NodeId, Piece<'static>, &mut Option<JobSearch<'static>>),
     ) -> Result<(Sources, UnixMillis), Unavailable> {
-        let ((nodes, silent), now) = self
-            .event_loop
-            .call_loaded(|server| (server.engine.nodes_to_ask(), server.reactor.now()))
-            .await?;
+        let ((nodes, silent), now) = self.event_loop.read(|engine, now| (engine.nodes_to_ask(), now)).await?;
         let mut sources = Sources { nodes: 0, silent };
         let mut open: Vec<(NodeId, u64)> = nodes.into_iter().map(|node| (node, cursor)).collect();
         while !open.is_empty() {
             let (cursors, wanted) = (std::mem::take(&mut open), search.clone());
-            let pages = self.event_loop.call(move |server| {
-                let request = |(node, cursor)| (node, server.request_page(node, cursor, wanted.clone()));
-                cursors.into_iter().map(request).collect::<Vec<_>>()
-            });
-            let pages = pages.await?;
+            let pages = self.event_loop.call(|to| Call::Pages { cursors, search: wanted, to }).await?;
             let deadline = Instant::now() + PAGE_TIMEOUT;
             for (node, page) in pages {
                 let Ok(Ok(page)) = timeout_at(deadline, page).await else {

@@ -23,7 +23,9 @@ use super::request::Request;
 use super::response::Response;
 use super::session::Session;
 use super::socket::{Io, READ_TIMEOUT, Socket};
-use super::{Deliveries, commands, health, routes};
+use super::{commands, health, routes};
+use crate::net::connections::Deliveries;
+use crate::resp::Output;
 
 const MAX_HEAD_BYTES: usize = 8 * 1024;
 const MAX_HEADERS: usize = 64;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::call::Call;
 use super::caller::Caller;
 use super::reports::{self, Report};
 use super::request::{Method, Request};
@@ -15,7 +16,6 @@ use super::routes::only;
 use super::session::Session;
 use super::{App, access, json, policy, schedules};
 use crate::engine::JobStates;
-use crate::net::server::Server;
 use crate::resp::Reply;
 use crate::types::quoting::shell_words;
 use crate::types::{EndReason, JobId, JobSearch, QueueFigures};
@@ -106,7 +106,7 @@ pub(super) async fn respond(
 
 /// This node and its view of the cluster, and which tabs the caller can use.
 async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
-    let mut overview = json::overview(&app.event_loop.call(Server::overview).await?);
+    let mut overview = json::overview(&app.event_loop.call(Call::Overview).await?);
     let may_view = |path| command_of_view(path).is_some_and(|command| caller.check_command(command).is_ok());
     overview["user"] = json::bytes(caller.user.name());
     overview["may"] = json!({

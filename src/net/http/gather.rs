@@ -4,15 +4,20 @@ use std::fs;
 
 use nix::sys::resource::{Resource, getrlimit};
 
+use super::call::Call;
 use super::health::Condition;
-use super::mailbox::Unavailable;
+use super::mailbox::{Mailbox, Unavailable};
 use super::{App, policy};
-use crate::admin::internal::MetricsSource;
+use crate::admin::internal::{InfoSource, MetricsSource};
 use crate::admin::{self, CpuFacts, NodeCounts, ProcessFacts, QueueMetrics};
 use crate::bus::{NodeFlags, NodesConf};
+use crate::config::Configuration;
 use crate::engine::QueueFacts;
+use crate::engine::internal::Engine;
+use crate::net::connections::Connections;
 use crate::net::process;
-use crate::net::server::Server;
+use crate::net::storage::Storage;
+use crate::net::telemetry::Telemetry;
 use crate::types::UnixMillis;
 
 /// How many queues one call reads. Each takes up to half a microsecond.
@@ -20,7 +25,7 @@ const QUEUES_PER_CALL: usize = 512;
 
 /// What the dashboard shows about this node.
 #[derive(Clone, Debug)]
-pub(super) struct Overview {
+pub(in crate::net) struct Overview {
     pub(super) now: UnixMillis,
     pub(super) started: UnixMillis,
     pub(super) jobs: [u64; 4],
@@ -36,16 +41,44 @@ pub(super) struct Overview {
     pub(super) nodes: NodesConf,
 }
 
+impl Overview {
+    pub(in crate::net) fn new(
+        condition: Condition,
+        engine: &Engine,
+        config: &Configuration,
+        storage: &Storage,
+        connections: &Connections,
+        telemetry: &Telemetry,
+    ) -> Overview {
+        let aof = storage.aof_facts(connections.now());
+        Overview {
+            now: connections.now(),
+            started: telemetry.started(),
+            jobs: engine.job_counts(),
+            queues: engine.queue_count() as u64,
+            clients: connections.len() as u64,
+            blocked: engine.blocked_count() as u64,
+            memory_used: engine.memory_use().total(),
+            memory_max: config.maxmemory.0,
+            commands: telemetry.commands_run(),
+            aof_enabled: storage.has_aof(),
+            aof_bytes: aof.details.current_size,
+            condition,
+            nodes: engine.known_nodes(),
+        }
+    }
+}
+
 impl App {
     /// All queues of this node in no particular order, and the time.
     async fn local_queues(&self) -> Result<(Vec<QueueFacts>, UnixMillis), Unavailable> {
         let mut queues: Vec<QueueFacts> = Vec::new();
         let (mut from, mut now) = (Some(0), UnixMillis(0));
         while let Some(at) = from {
-            let batch = self.event_loop.call_loaded(move |server| {
+            let batch = self.event_loop.read(move |engine, now| {
                 let mut found = Vec::new();
-                let next = server.engine.queues_from(at, QUEUES_PER_CALL, |queue| found.push(queue));
-                (found, next, server.reactor.now())
+                let next = engine.queues_from(at, QUEUES_PER_CALL, |queue| found.push(queue));
+                (found, next, now)
             });
             let (mut found, next, time) = batch.await?;
             queues.append(&mut found);
@@ -57,16 +90,15 @@ impl App {
     /// The body of `/metrics`.
     pub(super) async fn metrics(&self) -> Result<String, Unavailable> {
         let _permit = self.metrics_scans.acquire().await;
-        let (mut text, started_ms) =
-            self.event_loop.call(|server| (server.node_metrics(), server.telemetry.started().0)).await?;
-        text.push_str(&admin::process_metrics(&process_facts(started_ms)));
+        let (mut text, started) = self.event_loop.call(Call::Metrics).await?;
+        text.push_str(&admin::process_metrics(&process_facts(started.0)));
         let (queues, now) = match self.local_queues().await {
             Err(Unavailable::Loading) => (Vec::new(), UnixMillis(0)),
             queues => queues?,
         };
         let limit = self.settings().metrics_queues;
         text.push_str(&queue_text(&queues, now, limit));
-        let dead = self.event_loop.call(policy::dead_letter_queues).await?;
+        let dead = policy::dead_letter_queues(self).await?;
         let dead = dead.iter().filter_map(|name| admin::is_fit_for_label(name)).take(limit);
         text.push_str(&admin::dead_letter_queue_metrics(dead));
         Ok(text)
@@ -125,40 +157,24 @@ fn process_facts(started_ms: u64) -> ProcessFacts {
     }
 }
 
-impl Server {
-    fn node_metrics(&mut self) -> String {
-        self.telemetry.refresh(&self.engine, self.reactor.now());
-        let http = self.http.as_ref().expect("calls come from the mailbox").statistics();
-        let mut info = self.info_source();
+impl Mailbox {
+    pub(in crate::net) fn node_metrics(
+        &self,
+        mut info: InfoSource<'_>,
+        engine: &Engine,
+        certificate_expiry: Option<UnixMillis>,
+    ) -> String {
+        let http = self.statistics();
         info.cpu = CpuFacts::default();
-        let nodes = node_counts(&self.engine.known_nodes());
+        let nodes = node_counts(&engine.known_nodes());
         admin::internal::node_metrics(&MetricsSource {
             info,
-            leaving: self.engine.is_leaving(),
+            leaving: engine.is_leaving(),
             nodes,
             http: &http,
-            refused_scheduled_jobs: self.engine.schedule_totals().refused,
-            certificate_expiry: self.security.certificate_expiry(),
+            refused_scheduled_jobs: engine.schedule_totals().refused,
+            certificate_expiry,
         })
-    }
-
-    pub(super) fn overview(&mut self) -> Overview {
-        let aof = self.storage.aof_facts(self.reactor.now());
-        Overview {
-            now: self.reactor.now(),
-            started: self.telemetry.started(),
-            jobs: self.engine.job_counts(),
-            queues: self.engine.queue_count() as u64,
-            clients: self.connections.len() as u64,
-            blocked: self.engine.blocked_count() as u64,
-            memory_used: self.engine.memory_use().total(),
-            memory_max: self.config.maxmemory.0,
-            commands: self.telemetry.commands_run(),
-            aof_enabled: self.storage.has_aof(),
-            aof_bytes: aof.details.current_size,
-            condition: self.condition(),
-            nodes: self.engine.known_nodes(),
-        }
     }
 }
 

@@ -1,16 +1,19 @@
 //! Liveness and readiness checks, which need no authentication.
 
 use super::App;
+use super::call::Call;
 use super::request::Request;
 use super::response::Response;
 use crate::admin::Loading;
-use crate::engine::{self, MemoryLevel};
-use crate::net::server::Server;
-use crate::types::{Args, Millis};
+use crate::engine::MemoryLevel;
+use crate::engine::internal::Engine;
+use crate::net::connections::Connections;
+use crate::net::storage::Storage;
+use crate::types::Millis;
 
 /// What may keep a node from accepting jobs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Condition {
+pub(in crate::net) struct Condition {
     pub(super) loading: Option<Loading>,
     pub(super) leaving: bool,
     /// No other node accepts this one as a member.
@@ -34,7 +37,7 @@ pub(super) fn is_health_check(request: &Request) -> bool {
 /// A node is alive while its event loop runs, and ready while it accepts new jobs.
 pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Response> {
     if request.path() == "/health/live" {
-        app.event_loop.call(|_| ()).await?;
+        app.event_loop.call(Call::Ping).await?;
         return Ok(Response::text(200, "alive\n"));
     }
     // Only workers can free the memory, so a load balancer that also serves them must keep a full node.
@@ -43,33 +46,28 @@ pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Re
         Some(b"memory") => false,
         Some(_) => return Err(Response::text(400, "exclude=… can only be memory\n")),
     };
-    let mut condition = app.event_loop.call(Server::condition).await?;
+    let mut condition = app.event_loop.call(Call::Condition).await?;
     condition.out_of_memory &= checks_memory;
     let why = why_not_ready(&condition);
     if why.is_empty() { Ok(Response::text(200, "ready\n")) } else { Err(Response::unavailable(why)) }
 }
 
-impl Server {
-    pub(super) fn condition(&mut self) -> Condition {
+impl Condition {
+    pub(in crate::net) fn new(
+        engine: &Engine,
+        storage: &Storage,
+        connections: &Connections,
+        is_starting: bool,
+    ) -> Condition {
         Condition {
-            loading: self.storage.loading(),
-            leaving: self.engine.is_leaving(),
-            refused: self.engine.cluster_info().refused,
-            starting: self.is_starting(),
-            lacks_seeds: self.engine.lacks_seeds(),
-            paused: self.connections.paused_until().map(|until| until.since(self.reactor.now())),
-            aof_failure: self.storage.aof_failure().map(str::to_owned),
-            out_of_memory: !self.storage.is_loading() && self.is_out_of_memory(),
-        }
-    }
-
-    /// ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
-    fn is_out_of_memory(&mut self) -> bool {
-        self.engine.memory_level() == MemoryLevel::Critical && {
-            let mut no_args = [];
-            let ids = Args::new(&[], &[], &mut no_args).list_from(0);
-            self.query(engine::internal::Request::Enqueue { ids });
-            self.engine.memory_level() == MemoryLevel::Critical
+            loading: storage.loading(),
+            leaving: engine.is_leaving(),
+            refused: engine.cluster_info().refused,
+            starting: is_starting,
+            lacks_seeds: engine.lacks_seeds(),
+            paused: connections.paused_until().map(|until| until.since(connections.now())),
+            aof_failure: storage.aof_failure().map(str::to_owned),
+            out_of_memory: !storage.is_loading() && engine.memory_level() == MemoryLevel::Critical,
         }
     }
 }

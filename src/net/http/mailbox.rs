@@ -1,4 +1,4 @@
-//! The request mailbox: closures that the HTTP thread sends, and that the event loop runs between two engine steps.
+//! The request mailbox: calls that the HTTP thread sends, and that the event loop answers between two engine steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use mio::Waker;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::call::{Call, Pages, Responder};
 use super::response::Response;
 use super::{Settings, Shared};
+use crate::acl::Users;
 use crate::admin::HttpFacts;
-use crate::engine::internal::{Input, Request};
-use crate::engine::{AskPiece, ClientId};
+use crate::config::Configuration;
+use crate::engine::AskPiece;
+use crate::engine::internal::{Engine, Request};
 use crate::net::security::HttpTls;
-use crate::net::server::Server;
-use crate::types::{JobSearch, NodeId, Piece};
-
-type Call = Box<dyn FnOnce(&mut Server) + Send>;
+use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
 
 /// How long one event-loop iteration keeps starting calls.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -61,8 +61,8 @@ pub(super) struct EventLoop {
 }
 
 impl EventLoop {
-    /// Runs `call` on the event loop without waiting for it.
-    fn post(&self, call: impl FnOnce(&mut Server) + Send + 'static) -> Result<(), Unavailable> {
+    /// Sends a call without waiting for it.
+    fn post(&self, call: Call) -> Result<(), Unavailable> {
         if self.progress.sent.load(Ordering::Relaxed) - self.finished() >= MAX_QUEUED {
             return Err(Unavailable::Stalled);
         }
@@ -70,44 +70,34 @@ impl EventLoop {
     }
 
     /// The same for a call that must not be dropped, however many are waiting.
-    pub(super) fn post_always(
-        &self,
-        call: impl FnOnce(&mut Server) + Send + 'static,
-    ) -> Result<(), Unavailable> {
+    pub(super) fn post_always(&self, call: Call) -> Result<(), Unavailable> {
         self.progress.sent.fetch_add(1, Ordering::Relaxed);
-        self.calls.send(Box::new(call)).map_err(|_| Unavailable::Stalled)?;
+        self.calls.send(call).map_err(|_| Unavailable::Stalled)?;
         self.waker.wake().map_err(|_| Unavailable::Stalled)
     }
 
-    /// Runs `call` on the event loop. Waits for as long as the loop makes progress: busy is not stalled.
-    pub(super) async fn call<T: Send + 'static>(
-        &self,
-        call: impl FnOnce(&mut Server) -> T + Send + 'static,
-    ) -> Result<T, Unavailable> {
-        let (sender, mut result) = oneshot::channel();
-        self.post(move |server| {
-            if !sender.is_closed() {
-                let _ = sender.send(call(server));
-            }
-        })?;
+    /// Sends a call and waits for as long as the loop makes progress: busy is not stalled.
+    pub(super) async fn call<T>(&self, make: impl FnOnce(Responder<T>) -> Call) -> Result<T, Unavailable> {
+        let (responder, mut result) = Responder::channel();
+        let call = make(responder);
+        let if_dropped = if call.needs_loaded_aof() { Unavailable::Loading } else { Unavailable::Stalled };
+        self.post(call)?;
         loop {
             let before = self.finished();
             match timeout(STALL_TIMEOUT, &mut result).await {
-                Ok(result) => return result.map_err(|_| Unavailable::Stalled),
+                Ok(result) => return result.map_err(|_| if_dropped),
                 Err(_) if self.finished() == before => return Err(Unavailable::Stalled),
                 Err(_) => {}
             }
         }
     }
 
-    /// Like [`EventLoop::call`], for state that is incomplete until the AOF is loaded.
-    pub(super) async fn call_loaded<T: Send + 'static>(
+    /// Reads the engine on the event loop, once the AOF is loaded.
+    pub(super) async fn read<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&mut Server) -> T + Send + 'static,
+        read: impl FnOnce(&Engine, UnixMillis) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        self.call(|server| (!server.storage.is_loading()).then(|| call(server)))
-            .await?
-            .ok_or(Unavailable::Loading)
+        self.call(|to| Call::Engine(Box::new(|engine, now| to.answer(|| read(engine, now))))).await
     }
 
     fn finished(&self) -> u64 {
@@ -125,6 +115,8 @@ pub(crate) struct Mailbox {
     /// Unanswered page requests to nodes, by request number.
     pending_pages: BTreeMap<u64, oneshot::Sender<Piece<'static>>>,
     last_number: u64,
+    /// While calls are being answered: when the time slice began, and when the current call did.
+    running: Option<(Instant, Instant)>,
     time_spent: Duration,
     longest_call: Duration,
 }
@@ -141,6 +133,7 @@ impl Mailbox {
             is_due: false,
             pending_pages: BTreeMap::new(),
             last_number: 0,
+            running: None,
             time_spent: Duration::ZERO,
             longest_call: Duration::ZERO,
         };
@@ -183,61 +176,61 @@ impl Mailbox {
             longest_nanos: nanos(self.longest_call),
         }
     }
-}
 
-impl Server {
     /// Publishes the users and the run-time parameters to the HTTP thread.
-    pub(in crate::net) fn configure_http(&self) {
-        if let Some(mailbox) = &self.http {
-            *mailbox.shared.settings.write() = Settings::of(&self.config, self.security.users());
-        }
+    pub(in crate::net) fn configure(&self, config: &Configuration, users: &Users) {
+        *self.shared.settings.write() = Settings::of(config, users);
     }
 
     /// Lets the HTTP thread accept connections, once the users are loaded.
-    pub(in crate::net) fn open_http(&self) {
-        if let Some(mailbox) = &self.http {
-            mailbox.shared.configured.get_or_init(|| ());
-        }
+    pub(in crate::net) fn open(&self) {
+        self.shared.configured.get_or_init(|| ());
     }
 
-    /// Requests one page of queues or jobs from a node, which may never answer.
-    pub(super) fn request_page(
+    /// Prepares requests for one page from each node, which may never answer. Returns what the engine must be asked.
+    pub(in crate::net) fn request_pages(
         &mut self,
-        node: NodeId,
-        cursor: u64,
+        cursors: Vec<(NodeId, u64)>,
         search: Option<JobSearch<'static>>,
-    ) -> oneshot::Receiver<Piece<'static>> {
-        let (sender, page) = oneshot::channel();
-        let mailbox = self.http.as_mut().expect("calls come from the mailbox");
-        mailbox.last_number += 1;
-        let question = mailbox.last_number;
-        mailbox.pending_pages.retain(|_, sender| !sender.is_closed());
-        mailbox.pending_pages.insert(question, sender);
-        let request = Request::AskPiece(Box::new(AskPiece { node, question, cursor, search }));
-        self.step(Input::Request { client: ClientId::NOBODY, request });
-        page
+        to: Responder<Pages>,
+    ) -> Vec<Request<'static>> {
+        self.pending_pages.retain(|_, sender| !sender.is_closed());
+        let mut requests = Vec::new();
+        let request = |(node, cursor)| {
+            let (sender, page) = oneshot::channel();
+            self.last_number += 1;
+            self.pending_pages.insert(self.last_number, sender);
+            let ask = AskPiece { node, question: self.last_number, cursor, search: search.clone() };
+            requests.push(Request::AskPiece(Box::new(ask)));
+            (node, page)
+        };
+        to.answer(|| cursors.into_iter().map(request).collect());
+        requests
     }
 
-    /// Runs calls for one time slice. The rest waits for the next iteration.
-    pub(in crate::net) fn run_http_calls(&mut self) {
-        if !self.http.as_ref().is_some_and(Mailbox::is_due) {
-            return;
-        }
-        let begin = Instant::now();
-        let mut before = begin;
-        while before - begin < TIME_SLICE {
-            let mailbox = self.http.as_mut().expect("checked above");
-            let Ok(call) = mailbox.calls.try_recv() else {
-                mailbox.is_due = false;
-                return;
+    /// The next call of this iteration's time slice. The caller must go on until there is none.
+    pub(in crate::net) fn next_call(&mut self, is_loading: bool) -> Option<Call> {
+        while self.is_due {
+            let now = Instant::now();
+            let mut slice_began = now;
+            if let Some((began, call_began)) = self.running.take() {
+                self.progress.finished.fetch_add(1, Ordering::Relaxed);
+                self.time_spent += now - call_began;
+                self.longest_call = self.longest_call.max(now - call_began);
+                slice_began = began;
+            }
+            if now - slice_began >= TIME_SLICE {
+                break;
+            }
+            let Ok(call) = self.calls.try_recv() else {
+                self.is_due = false;
+                break;
             };
-            call(self);
-            let after = Instant::now();
-            let mailbox = self.http.as_mut().expect("calls do not remove the mailbox");
-            mailbox.progress.finished.fetch_add(1, Ordering::Relaxed);
-            mailbox.time_spent += after - before;
-            mailbox.longest_call = mailbox.longest_call.max(after - before);
-            before = after;
+            self.running = Some((slice_began, now));
+            if !(is_loading && call.needs_loaded_aof()) {
+                return Some(call);
+            }
         }
+        None
     }
 }

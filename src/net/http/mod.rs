@@ -1,23 +1,24 @@
 //! The HTTP port: metrics, health checks, commands and the dashboard.
 //!
 //! One thread serves all connections with hyper on a single-threaded tokio runtime. It parses, authenticates, sorts and
-//! serializes. It reads server state by sending closures to the event loop, which runs about a millisecond of them per
+//! serializes. It reads server state by sending calls to the event loop, which runs about a millisecond of them per
 //! iteration. Large scrapes therefore do not delay clients, and a stalled event loop can still be reported.
 //!
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
 //! * Endpoints: `routes`, `health`, `commands`, `dashboard` with `json`, `policy` and `schedules`.
-//! * Data sources: `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes), `history`.
+//! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes), `history`.
 
 mod accept;
 mod access;
 mod budget;
+mod call;
 mod caller;
 mod cluster;
 mod commands;
 mod connection;
 mod dashboard;
-mod deliveries;
+
 mod gather;
 mod health;
 mod history;
@@ -57,8 +58,12 @@ use crate::config::Configuration;
 use caller::Authenticator;
 use mailbox::EventLoop;
 
-pub(crate) use deliveries::Deliveries;
+pub(super) use call::Call;
+pub(super) use gather::Overview;
+pub(super) use health::Condition;
 pub(crate) use mailbox::Mailbox;
+pub(super) use policy::Table;
+pub(super) use reports::Report;
 
 /// Concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which keeps the
 /// mailbox short for health checks.

@@ -4,17 +4,43 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use super::call::Call;
 use super::caller::Caller;
 use super::cluster::Queues;
+use super::mailbox::Unavailable;
 use super::response::Response;
 use super::{App, json};
 use crate::engine::internal::{Reply, Request};
 use crate::engine::{QConf, TopicRequest};
-use crate::net::server::Server;
 use crate::types::{EndReason, QueueFigures};
 
 /// The most topics in one response.
 const MAX_TOPICS: usize = 1000;
+
+/// A list of the engine.
+pub(in crate::net) enum Table {
+    /// The fields that apply to a queue.
+    Policy(Vec<u8>),
+    Policies,
+    Bindings,
+}
+
+pub(super) type Row = [Vec<u8>; 3];
+
+impl Table {
+    pub(in crate::net) fn request(&self) -> Request<'_> {
+        match self {
+            Table::Policy(queue) => Request::QConf(QConf::Get { queue, fields: Vec::new() }),
+            Table::Policies => Request::QConf(QConf::List),
+            Table::Bindings => Request::Topic(TopicRequest::List { topic: None }),
+        }
+    }
+
+    pub(in crate::net) fn rows(reply: Option<&Reply>) -> Vec<Row> {
+        let Some(Reply::Words(rows)) = reply else { return Vec::new() };
+        rows.iter().filter_map(|row| row.first_chunk().cloned()).collect()
+    }
+}
 
 struct Binding {
     topic: Vec<u8>,
@@ -24,11 +50,7 @@ struct Binding {
 
 /// The policy that applies to a queue, and the bindings from and to it.
 pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let queue = name.clone();
-    let get = move |server: &mut Server| {
-        triples(server.query(Request::QConf(QConf::Get { queue: &queue, fields: Vec::new() })))
-    };
-    let fields = app.event_loop.call_loaded(get).await?;
+    let fields = app.event_loop.call(|to| Call::Table(Table::Policy(name.clone()), to)).await?;
     let fields = fields.iter().map(|[field, value, source]| {
         json!({ "field": json::bytes(field), "value": json::bytes(value), "source": json::bytes(source) })
     });
@@ -77,26 +99,18 @@ async fn bindings(caller: &Caller, app: &App) -> Result<Vec<Binding>, Response> 
     if caller.check_command("qbindings").is_err() {
         return Ok(Vec::new());
     }
-    let list =
-        |server: &mut Server| triples(server.query(Request::Topic(TopicRequest::List { topic: None })));
-    let rows = app.event_loop.call_loaded(list).await?.into_iter();
+    let rows = app.event_loop.call(|to| Call::Table(Table::Bindings, to)).await?.into_iter();
     let rows =
         rows.filter(|[topic, ..]| caller.may(&Request::Topic(TopicRequest::List { topic: Some(topic) })));
     Ok(rows.map(|[topic, queue, filter]| Binding { topic, queue, filter }).collect())
 }
 
 /// The queues that policies name as `dead-queue`.
-pub(super) fn dead_letter_queues(server: &mut Server) -> BTreeSet<Vec<u8>> {
-    if server.storage.is_loading() {
-        return BTreeSet::new();
-    }
-    let rows = triples(server.query(Request::QConf(QConf::List))).into_iter();
-    rows.filter(|[_, field, value]| field == b"dead-queue" && value != b"default")
-        .map(|[.., name]| name)
-        .collect()
-}
-
-fn triples(reply: Option<&Reply>) -> Vec<[Vec<u8>; 3]> {
-    let Some(Reply::Words(rows)) = reply else { return Vec::new() };
-    rows.iter().filter_map(|row| row.first_chunk().cloned()).collect()
+pub(super) async fn dead_letter_queues(app: &App) -> Result<BTreeSet<Vec<u8>>, Unavailable> {
+    let rows = match app.event_loop.call(|to| Call::Table(Table::Policies, to)).await {
+        Err(Unavailable::Loading) => Vec::new(),
+        rows => rows?,
+    };
+    let dead = rows.into_iter().filter(|[_, field, value]| field == b"dead-queue" && value != b"default");
+    Ok(dead.map(|[.., name]| name).collect())
 }

@@ -5,29 +5,26 @@
 
 use serde_json::{Value, json};
 
+use super::call::Call;
 use super::caller::Caller;
 use super::mailbox::Unavailable;
 use super::response::Response;
 use super::{App, json};
 use crate::bus::internal::Message;
-use crate::command::internal::CommandSpec;
+use crate::config::Configuration;
 use crate::engine::HandedJob;
-use crate::engine::internal::{Effect, Input, Request};
-use crate::net::connections::Client;
-use crate::net::peers::Carrier;
-use crate::net::server::Server;
-use crate::types::{NodeId, Piece, QueueFigures};
+use crate::engine::internal::Engine;
+use crate::net::connections::{Client, Connections, MAX_NAME_LEN};
+use crate::net::storage::Storage;
+use crate::types::{NodeId, Piece, QueueFigures, UnixMillis};
 
 /// The most workers in one node's report, and in one response.
 const MAX_WORKERS: usize = 500;
 /// How many of a worker's latest deliveries are checked for a job that is still in flight.
 const DELIVERIES_CHECKED: usize = 16;
-/// How much of a GETJOB's queue names is remembered.
-const MAX_QUEUES: usize = 8;
-const MAX_NAME_LEN: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Report {
+pub(in crate::net) enum Report {
     Node,
     Workers,
 }
@@ -40,14 +37,66 @@ impl Report {
     fn of_cursor(cursor: u64) -> Option<Report> {
         [Report::Node, Report::Workers].into_iter().find(|report| report.cursor() == cursor)
     }
+
+    /// The report that another node's message asks for, with the number of its request.
+    #[inline]
+    pub(in crate::net) fn requested_by(message: &Message<'_>) -> Option<(Report, u64)> {
+        let Message::AskPiece { question, cursor, .. } = message else { return None };
+        Some((Report::of_cursor(*cursor)?, *question))
+    }
+
+    /// The message that carries a report to another node.
+    pub(in crate::net) fn message(report: &Value, question: u64) -> Message<'static> {
+        let row = QueueFigures { name: report.to_string().into_bytes().into(), ..Default::default() };
+        Message::Piece { question, piece: Box::new(Piece { queues: vec![row], ..Default::default() }) }
+    }
+
+    /// This node's report.
+    pub(in crate::net) fn build(
+        self,
+        engine: &Engine,
+        config: &Configuration,
+        storage: &Storage,
+        connections: &Connections,
+        started: UnixMillis,
+    ) -> Value {
+        let now = connections.now();
+        match self {
+            Report::Node => {
+                let spill = storage.spill_facts(engine, config);
+                json!({
+                    "version": env!("CARGO_PKG_VERSION"),
+                    "uptime": now.since(started).0,
+                    "memory": { "used": engine.memory_use().total(), "max": config.maxmemory.0 },
+                    "jobs": engine.job_count(),
+                    "clients": connections.len(),
+                    "aof": {
+                        "enabled": storage.has_aof(),
+                        "bytes": storage.aof_facts(now).details.current_size,
+                        "failure": storage.aof_failure(),
+                    },
+                    "spill": {
+                        "status": spill.state.word(),
+                        "bodies": spill.bodies,
+                        "bytes": spill.disk_bytes,
+                        "max": spill.max_bytes,
+                    },
+                })
+            }
+            Report::Workers => {
+                let mut workers = connections.iter().filter_map(|(_, client)| worker(client, engine, now));
+                let listed: Value = workers.by_ref().take(MAX_WORKERS).collect();
+                json!({ "workers": listed, "truncated": workers.next().is_some() })
+            }
+        }
+    }
 }
 
 impl App {
     /// Each node's report with the node's ID as `id`, and how many nodes have sent none.
     pub(super) async fn reports(&self, report: Report) -> Result<(Vec<Value>, u64), Unavailable> {
         let _permit = self.dashboard_scans.acquire().await;
-        let (me, own) =
-            self.event_loop.call_loaded(move |server| (server.engine.me(), server.report(report))).await?;
+        let (me, own) = self.event_loop.call(|to| Call::Report(report, to)).await?;
         let mut reports = Vec::new();
         let (sources, _) = self
             .scan_nodes(report.cursor(), &mut None, |node, page, _| {
@@ -99,119 +148,35 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
     Ok(json!({ "workers": workers, "truncated": truncated, "silent": silent }))
 }
 
-impl Server {
-    /// Remembers which queues a worker fetches from.
-    #[cold]
-    pub(in crate::net) fn note_fetched_queues(&mut self, slot: u32, request: &Request<'_>) {
-        let known = &mut self.connections.acting(slot).about.fetched_queues;
-        match request {
-            Request::GetJob(get) => {
-                let names = || get.queues.iter().filter(|name| name.len() <= MAX_NAME_LEN).take(MAX_QUEUES);
-                if !known.iter().map(Vec::as_slice).eq(names()) {
-                    *known = names().map(<[u8]>::to_vec).collect();
-                }
-            }
-            Request::GetByPattern(get) if get.pattern.len() <= MAX_NAME_LEN => {
-                *known = vec![get.pattern.to_vec()]
-            }
-            _ => {}
-        }
+/// `None` for a client that has never fetched jobs.
+fn worker(client: &Client, engine: &Engine, now: UnixMillis) -> Option<Value> {
+    let is_waiting = client.waits_for_jobs();
+    let latest = client.deliveries().next();
+    if !is_waiting && latest.is_none() && client.fetched_queues().is_empty() {
+        return None;
     }
-
-    /// Whether another node asks for a report.
-    #[inline]
-    pub(in crate::net) fn requests_report(message: &Message<'_>) -> bool {
-        matches!(message, Message::AskPiece { cursor, .. } if Report::of_cursor(*cursor).is_some())
-    }
-
-    /// Handles such a request. The engine decides whether the sender gets an answer, and on which link. The report is sent
-    /// ahead of the engine's empty page, which the sender then ignores.
-    #[cold]
-    pub(in crate::net) fn send_report(&mut self, input: Input<'_>) {
-        let Input::Message { message: Message::AskPiece { question, cursor, .. }, .. } = input else {
-            return;
-        };
-        self.effects.clear();
-        self.engine.step(self.reactor.now(), input, &mut self.effects);
-        let link = self.effects.iter().find_map(|effect| match effect {
-            Effect::Send { to, message }
-                if matches!(self.effects.message(message), Message::Piece { .. }) =>
-            {
-                Some(*to)
-            }
-            _ => None,
-        });
-        if let (Some(to), Some(report)) = (link, Report::of_cursor(cursor)) {
-            let name = self.report(report).to_string().into_bytes().into();
-            let piece = Box::new(Piece {
-                queues: vec![QueueFigures { name, ..Default::default() }],
-                ..Default::default()
-            });
-            let by = Carrier::new(&self.reactor, &self.config);
-            self.peers.send(to, &self.engine.header(), &Message::Piece { question, piece }, by);
-        }
-        self.perform(None);
-    }
-
-    fn report(&self, report: Report) -> Value {
-        match report {
-            Report::Node => json!({
-                "version": env!("CARGO_PKG_VERSION"),
-                "uptime": self.reactor.now().since(self.telemetry.started()).0,
-                "memory": { "used": self.engine.memory_use().total(), "max": self.config.maxmemory.0 },
-                "jobs": self.engine.job_count(),
-                "clients": self.connections.len(),
-                "aof": {
-                    "enabled": self.storage.has_aof(),
-                    "bytes": self.storage.aof_facts(self.reactor.now()).details.current_size,
-                    "failure": self.storage.aof_failure(),
-                },
-                "spill": self.spill_report(),
-            }),
-            Report::Workers => {
-                let mut workers = self.connections.iter().filter_map(|(_, client)| self.worker(client));
-                let listed: Value = workers.by_ref().take(MAX_WORKERS).collect();
-                json!({ "workers": listed, "truncated": workers.next().is_some() })
-            }
-        }
-    }
-
-    fn spill_report(&self) -> Value {
-        let facts = self.storage.spill_facts(&self.engine, &self.config);
-        json!({ "status": facts.state.word(), "bodies": facts.bodies, "bytes": facts.disk_bytes, "max": facts.max_bytes })
-    }
-
-    /// `None` for a client that has never fetched jobs.
-    fn worker(&self, client: &Client) -> Option<Value> {
-        let about = &client.about;
-        let is_waiting = client.is_blocked() && client.last_command.is_some_and(CommandSpec::fetches_jobs);
-        let latest = client.handed.latest_first().next();
-        if !is_waiting && latest.is_none() && about.fetched_queues.is_empty() {
-            return None;
-        }
-        let job = client.handed.latest_first().take(DELIVERIES_CHECKED).find_map(|(handed, at)| {
-            let job = self.engine.job(&handed.id).filter(|job| job.in_flight)?;
-            let current =
-                HandedJob { id: job.id, nacks: job.nacks, additional_deliveries: job.additional_deliveries };
-            let queue = job.queue.filter(|queue| current == handed && queue.len() <= MAX_NAME_LEN)?;
-            Some((job.id, queue, at))
-        });
-        // GETJOB is only recorded on nodes whose own dashboard is on.
-        let mut queues: Vec<&[u8]> = about.fetched_queues.iter().map(Vec::as_slice).collect();
-        queues.extend(job.as_ref().map(|(_, queue, _)| &**queue).filter(|_| about.fetched_queues.is_empty()));
-        Some(json!({
-            "address": about.peer,
-            "name": String::from_utf8_lossy(&about.name[..about.name.len().min(MAX_NAME_LEN)]),
-            "user": about.user.as_ref().map(|user| json::bytes(user.name())),
-            "connected": self.reactor.now().since(about.created).0,
-            "waiting": is_waiting,
-            "queues": queues.into_iter().map(json::bytes).collect::<Value>(),
-            "last_delivery": latest.map(|(_, at)| self.reactor.now().since(at).0),
-            "job": job.as_ref().map(|(id, queue, at)| json!({
-                "id": String::from_utf8_lossy(&id.text()),
-                "queue": json::bytes(queue),
-                "for": self.reactor.now().since(*at).0,
-            })),
-        }))
-    }
+    let job = client.deliveries().take(DELIVERIES_CHECKED).find_map(|(handed, at)| {
+        let job = engine.job(&handed.id).filter(|job| job.in_flight)?;
+        let current =
+            HandedJob { id: job.id, nacks: job.nacks, additional_deliveries: job.additional_deliveries };
+        let queue = job.queue.filter(|queue| current == handed && queue.len() <= MAX_NAME_LEN)?;
+        Some((job.id, queue, at))
+    });
+    // GETJOB is only recorded on nodes whose own dashboard is on.
+    let mut queues: Vec<&[u8]> = client.fetched_queues().iter().map(Vec::as_slice).collect();
+    queues.extend(job.as_ref().map(|(_, queue, _)| &**queue).filter(|_| client.fetched_queues().is_empty()));
+    Some(json!({
+        "address": client.peer(),
+        "name": String::from_utf8_lossy(&client.name()[..client.name().len().min(MAX_NAME_LEN)]),
+        "user": client.user().map(|user| json::bytes(user.name())),
+        "connected": now.since(client.connected_at()).0,
+        "waiting": is_waiting,
+        "queues": queues.into_iter().map(json::bytes).collect::<Value>(),
+        "last_delivery": latest.map(|(_, at)| now.since(at).0),
+        "job": job.as_ref().map(|(id, queue, at)| json!({
+            "id": String::from_utf8_lossy(&id.text()),
+            "queue": json::bytes(queue),
+            "for": now.since(*at).0,
+        })),
+    }))
 }

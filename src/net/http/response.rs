@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Deliveries;
+use crate::net::connections::Deliveries;
 
 const SECURITY_HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),

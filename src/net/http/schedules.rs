@@ -13,10 +13,10 @@ pub(super) const USAGE: &str = "the body is {\"name\": …, \"action\": \"run\",
 
 /// The schedules that the caller may see, with what this node knows of their last jobs.
 pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> {
-    let schedules = app.event_loop.call_loaded(|server| {
-        let schedules = server.engine.schedules().into_iter();
+    let schedules = app.event_loop.read(|engine, _| {
+        let schedules = engine.schedules().into_iter();
         let with_job = schedules.map(|schedule| {
-            let job = schedule.last_job.and_then(|id| server.engine.job(&id));
+            let job = schedule.last_job.and_then(|id| engine.job(&id));
             (schedule, job)
         });
         with_job.collect::<Vec<_>>()

@@ -6,7 +6,6 @@ use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
-use std::os::unix::net;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -15,13 +14,13 @@ use socket2::SockRef;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout};
 
+use super::App;
 use super::budget::Buffer;
+use super::call::Call;
 use super::caller::Caller;
 use super::replies::Scanner;
 use super::socket::Socket;
-use super::{App, Deliveries};
-use crate::net::server::Server;
-use crate::net::socket::stream::Stream;
+use crate::net::connections::Deliveries;
 use crate::resp::{Reply, decode_reply, encode_request};
 
 /// How long commands may go without progress after the client has closed its side, before they are withdrawn.
@@ -75,9 +74,12 @@ impl Session {
     /// Connects to the event loop and logs in as the caller.
     pub(super) async fn open(caller: &Caller, app: &App) -> Result<Session, Failure> {
         let peer = caller.peer.to_string();
-        let deliveries = Arc::new(Deliveries::new(&app.event_loop));
+        let event_loop = app.event_loop.clone();
+        // This fails only if the event loop has ended.
+        let deliveries =
+            Arc::new(Deliveries::new(move |jobs| _ = event_loop.post_always(Call::NotReached(jobs))));
         let relayed = Arc::clone(&deliveries);
-        let stream = app.event_loop.call(|server| server.admit_session(peer, relayed)).await;
+        let stream = app.event_loop.call(|to| Call::Session { peer, deliveries: relayed, to }).await;
         let stream =
             stream.map_err(|_| (503, "ERR the event loop has not answered for 2 seconds".to_owned()))?;
         let stream = stream.and_then(UnixStream::from_std).map_err(|error| (503, format!("ERR {error}")))?;
@@ -174,24 +176,5 @@ impl Session {
         if !std::mem::replace(&mut self.is_shut_down, true) {
             let _ = SockRef::from(&self.stream).shutdown(Shutdown::Write);
         }
-    }
-}
-
-impl Server {
-    /// Registers one end of a socket pair as a client, and returns the other end.
-    fn admit_session(&mut self, peer: String, deliveries: Arc<Deliveries>) -> io::Result<net::UnixStream> {
-        let (ours, theirs) = net::UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
-        theirs.set_nonblocking(true)?;
-        let slot = self.connections.admit(
-            Stream::Unix(mio::net::UnixStream::from_std(ours)),
-            peer,
-            self.reactor.registry(),
-            &self.config,
-            self.telemetry.traffic(),
-        );
-        let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
-        self.connections.acting(slot).about.relayed = Some(deliveries);
-        Ok(theirs)
     }
 }

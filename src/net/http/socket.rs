@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::Deliveries;
+use crate::net::connections::Deliveries;
 use crate::net::security::HttpTls;
 
 /// How long a request's head may take to arrive, including the idle time before it.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::step::Requester;
 use crate::admin::internal::InfoSource;
-use crate::command::internal::CommandError;
-use crate::command::internal::integer;
+use crate::command::internal::{CommandError, integer};
 use crate::config::{Configuration, SetError, Setting, SettingSet};
 use crate::engine::internal::{Control, Input, Request, UnresolvedSeeds};
-use crate::engine::{Persistence, UsersChange};
+use crate::engine::{MemoryLevel, Persistence, UsersChange};
 use crate::net::connections::{Closing, client_budget};
+use crate::net::http::{Call, Condition, Mailbox, Overview, Report, Table};
 use crate::net::process::{self, os_text};
 use crate::net::reactor::Ending;
 use crate::net::secrets;
@@ -320,7 +320,7 @@ impl Server {
         }
         self.security.warn_of_earlier_categories();
         self.follow_barrier();
-        self.open_http();
+        self.http.iter().for_each(Mailbox::open);
         Ok(())
     }
 
@@ -444,5 +444,65 @@ impl Server {
             },
             Err(error) => self.connections.refuse(slot, &error.text()),
         }
+    }
+
+    /// Answers the calls of the HTTP thread for one time slice. The rest waits for the next iteration.
+    pub(super) fn answer_http_calls(&mut self) {
+        while let Some(mailbox) = &mut self.http
+            && let Some(call) = mailbox.next_call(self.storage.is_loading())
+        {
+            match call {
+                Call::Ping(to) => to.answer(|| ()),
+                Call::Engine(read) => read(&self.engine, self.reactor.now()),
+                Call::Table(table, to) => to.answer(|| Table::rows(self.query(table.request()))),
+                Call::Pages { cursors, search, to } => {
+                    for request in mailbox.request_pages(cursors, search, to) {
+                        self.query(request);
+                    }
+                }
+                Call::Condition(to) => to.answer(|| self.condition()),
+                Call::Overview(to) => to.answer(|| {
+                    let condition = self.condition();
+                    Overview::new(
+                        condition,
+                        &self.engine,
+                        &self.config,
+                        &self.storage,
+                        &self.connections,
+                        &self.telemetry,
+                    )
+                }),
+                Call::Metrics(to) => to.answer(|| {
+                    self.telemetry.refresh(&self.engine, self.reactor.now());
+                    let mailbox = self.http.as_ref().expect("the call came from it");
+                    let expiry = self.security.certificate_expiry();
+                    (mailbox.node_metrics(self.info_source(), &self.engine, expiry), self.telemetry.started())
+                }),
+                Call::Report(report, to) => to.answer(|| (self.engine.me(), self.report(report))),
+                Call::Session { peer, deliveries, to } => to.answer(|| {
+                    let (registry, traffic) = (self.reactor.registry(), self.telemetry.traffic());
+                    self.connections.admit_session(peer, deliveries, registry, &self.config, traffic)
+                }),
+                Call::NotReached(jobs) => self.step(Input::NotReached { jobs: &jobs }),
+            }
+        }
+    }
+
+    /// What may keep this node from accepting jobs.
+    fn condition(&mut self) -> Condition {
+        if !self.storage.is_loading() && self.engine.memory_level() == MemoryLevel::Critical {
+            // ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
+            let mut no_args = [];
+            self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut no_args).list_from(0) });
+        }
+        Condition::new(&self.engine, &self.storage, &self.connections, self.is_starting())
+    }
+
+    pub(super) fn report(&self, report: Report) -> serde_json::Value {
+        report.build(&self.engine, &self.config, &self.storage, &self.connections, self.telemetry.started())
+    }
+
+    fn configure_http(&self) {
+        self.http.iter().for_each(|http| http.configure(&self.config, self.security.users()));
     }
 }

@@ -31,23 +31,21 @@ pub(in crate::net) use requests::Waiting;
 pub(in crate::net) use requests::without_waiting;
 pub(in crate::net) use step::Requester;
 
-/// Everything that runs on the loop's thread.
-pub(crate) struct Server {
-    pub(in crate::net) reactor: Reactor,
-    pub(in crate::net) engine: Engine,
-    pub(in crate::net) effects: Effects,
-    pub(in crate::net) connections: Connections,
-    pub(in crate::net) peers: Peers,
-    pub(in crate::net) config: Configuration,
-    pub(in crate::net) config_file: ConfigFile,
-
-    pub(in crate::net) storage: Storage,
-    pub(in crate::net) telemetry: Telemetry,
-
-    pub(in crate::net) http: Option<Mailbox>,
-    pub(in crate::net) security: Security,
-
-    pub(in crate::net) slack: Slack,
+/// Everything that runs on the loop's thread. It passes inputs and effects between the engine and the owners.
+pub(in crate::net) struct Server {
+    reactor: Reactor,
+    engine: Engine,
+    /// The effects of the last step. Its buffers are reused.
+    effects: Effects,
+    config: Configuration,
+    config_file: ConfigFile,
+    connections: Connections,
+    peers: Peers,
+    storage: Storage,
+    security: Security,
+    telemetry: Telemetry,
+    http: Option<Mailbox>,
+    slack: Slack,
 }
 
 /// Why the loop cannot go on.
@@ -171,7 +169,7 @@ impl Server {
         self.security.answer_failed_logins(&mut self.connections);
         self.housekeeping();
         self.storage.continue_rewrite(&self.engine);
-        self.run_http_calls();
+        self.answer_http_calls();
         if self.storage.can_spill() {
             self.write_segments();
             if self.storage.has_segment_threads() {

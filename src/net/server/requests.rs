@@ -283,7 +283,7 @@ impl Server {
     pub(in crate::net) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
         let slot = requester.slot;
         if self.config.http_page {
-            self.note_fetched_queues(slot, &request);
+            self.connections.acting(slot).note_fetched_queues(&request);
         }
         let client = self.connections.acting(slot).block();
         self.step_for(Some(requester), Input::Request { client, request });

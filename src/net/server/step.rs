@@ -8,6 +8,7 @@ use crate::config::Setting;
 use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, Request, SpillInput};
 use crate::engine::{ClientId, Persistence, Via};
 use crate::net::connections::Cause;
+use crate::net::http::Report;
 use crate::net::peers::Carrier;
 use crate::net::security::filter;
 use crate::net::storage::AofError;
@@ -337,8 +338,8 @@ impl Server {
                     if let Message::Policies { rows } = &message {
                         count += rows.len() * CHANGE_COST;
                     }
-                    if Server::requests_report(&message) {
-                        self.send_report(Input::Message { via, header: &header, message });
+                    if let Some((report, question)) = Report::requested_by(&message) {
+                        self.send_report(report, question, Input::Message { via, header: &header, message });
                     } else {
                         self.step(Input::Message { via, header: &header, message });
                     }
@@ -379,5 +380,26 @@ impl Server {
             let Some(input) = self.peers.take_lost_link() else { return };
             self.step(input);
         }
+    }
+
+    /// Answers another node's request for a report. The engine decides whether the sender gets an answer, and on which link.
+    /// The report is sent ahead of the engine's empty page, which the sender then ignores.
+    #[cold]
+    fn send_report(&mut self, report: Report, question: u64, input: Input<'_>) {
+        self.effects.clear();
+        self.engine.step(self.reactor.now(), input, &mut self.effects);
+        let link = self.effects.iter().find_map(|effect| match effect {
+            Effect::Send { to, message }
+                if matches!(self.effects.message(message), Message::Piece { .. }) =>
+            {
+                Some(*to)
+            }
+            _ => None,
+        });
+        if let Some(to) = link {
+            let message = Report::message(&self.report(report), question);
+            self.peers.send(to, &self.engine.header(), &message, Carrier::new(&self.reactor, &self.config));
+        }
+        self.perform(None);
     }
 }

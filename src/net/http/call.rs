@@ -1,0 +1,75 @@
+//! What the HTTP thread can ask of the event loop.
+
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use super::gather::Overview;
+use super::health::Condition;
+use super::policy::{Row, Table};
+use super::reports::Report;
+use crate::engine::HandedJob;
+use crate::engine::internal::Engine;
+use crate::net::connections::Deliveries;
+use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
+
+/// Reads the engine, at the time of the iteration.
+type ReadEngine = Box<dyn FnOnce(&Engine, UnixMillis) + Send>;
+
+/// The pages that nodes have yet to send.
+pub(super) type Pages = Vec<(NodeId, oneshot::Receiver<Piece<'static>>)>;
+
+/// One request to the event loop.
+pub(in crate::net) enum Call {
+    /// Proves that the loop runs.
+    Ping(Responder<()>),
+    Engine(ReadEngine),
+    Table(Table, Responder<Vec<Row>>),
+    /// Asks each node for one page of queues or jobs, from its cursor on.
+    Pages {
+        cursors: Vec<(NodeId, u64)>,
+        search: Option<JobSearch<'static>>,
+        to: Responder<Pages>,
+    },
+    Condition(Responder<Condition>),
+    Overview(Responder<Overview>),
+    /// The node's metrics as text, and its start time.
+    Metrics(Responder<(String, UnixMillis)>),
+    /// This node's ID and report.
+    Report(Report, Responder<(NodeId, Value)>),
+    /// Opens a client connection for the commands of an HTTP connection.
+    Session {
+        peer: String,
+        deliveries: Arc<Deliveries>,
+        to: Responder<io::Result<UnixStream>>,
+    },
+    /// Takes back jobs whose response was not sent.
+    NotReached(Vec<HandedJob>),
+}
+
+impl Call {
+    /// Whether it reads state that is incomplete until the AOF is loaded. Before that, the mailbox drops it.
+    pub(super) fn needs_loaded_aof(&self) -> bool {
+        matches!(self, Call::Engine(_) | Call::Table(..) | Call::Pages { .. } | Call::Report(..))
+    }
+}
+
+/// Where the result of a call goes.
+pub(in crate::net) struct Responder<T>(oneshot::Sender<T>);
+
+impl<T> Responder<T> {
+    pub(super) fn channel() -> (Responder<T>, oneshot::Receiver<T>) {
+        let (sender, receiver) = oneshot::channel();
+        (Responder(sender), receiver)
+    }
+
+    /// Computes and sends the result, unless nobody waits for it any more.
+    pub(in crate::net) fn answer(self, result: impl FnOnce() -> T) {
+        if !self.0.is_closed() {
+            let _ = self.0.send(result());
+        }
+    }
+}
