@@ -1,7 +1,8 @@
-//! The mio shell: everything that touches the world. Event loop, listeners, connections, clock, signals, files.
+//! The server's I/O: event loop, connections, links, files, clock and signals.
 //!
-//! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the
-//! commands that need connections or the process. It decides nothing about jobs.
+//! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the commands that need
+//! connections or the process. It decides nothing about jobs. This file builds the owners of that state and starts the loop;
+//! ARCHITECTURE.md, "Networking", describes them.
 
 mod allocator;
 mod config_file;
@@ -259,11 +260,17 @@ fn check_places(config: &Configuration) -> Result<(), ServeError> {
 fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     if config.port != 0 {
-        let tcp = listener::open_tcp(config.bind.addresses(), config.port, backlog(config), Place::Tcp)?;
+        let tcp =
+            listener::open_tcp(config.bind.addresses(), config.port, listener::backlog(config), Place::Tcp)?;
         listeners.extend(tcp.into_iter().map(Listener::Tcp));
     }
     if let Some(acceptor) = tls {
-        let tcp = listener::open_tcp(config.bind.addresses(), config.tls_port, backlog(config), Place::Tls)?;
+        let tcp = listener::open_tcp(
+            config.bind.addresses(),
+            config.tls_port,
+            listener::backlog(config),
+            Place::Tls,
+        )?;
         listeners.extend(tcp.into_iter().map(|listener| Listener::Tls(listener, Rc::clone(acceptor))));
     }
     if let Some(path) = &config.unixsocket {
@@ -275,13 +282,11 @@ fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<
 /// Where the other nodes connect: at the addresses for clients, since one of them is what others know of this node.
 fn open_bus_listeners(config: &Configuration) -> Result<Vec<BusListener>, ListenError> {
     match config.bus_port() {
-        Some(port) => listener::open_tcp(config.bind.addresses(), port, backlog(config), Place::Bus),
+        Some(port) => {
+            listener::open_tcp(config.bind.addresses(), port, listener::backlog(config), Place::Bus)
+        }
         None => Ok(Vec::new()),
     }
-}
-
-fn backlog(config: &Configuration) -> i32 {
-    config.tcp_backlog.min(i32::MAX as u32) as i32
 }
 
 /// The thread that looks up `cluster-seeds`, if there are any.

@@ -21,27 +21,27 @@ const NOTICES_AT_ONCE: usize = 64;
 
 /// The client whose request a step runs.
 #[derive(Clone, Copy)]
-pub(in crate::net) struct Requester {
-    pub(in crate::net) slot: u32,
+pub(super) struct Requester {
+    pub(super) slot: u32,
     /// What its reply is filtered by, if it lists the rows of all queues.
-    pub(in crate::net) listing: Option<Right>,
+    pub(super) listing: Option<Right>,
 }
 
 impl Server {
     /// Hands an input to the engine and performs the effects. No client's request is being run.
-    pub(in crate::net) fn step(&mut self, input: Input<'_>) {
+    pub(super) fn step(&mut self, input: Input<'_>) {
         self.step_for(None, input);
     }
 
     #[inline]
-    pub(in crate::net) fn step_for(&mut self, requester: Option<Requester>, input: Input<'_>) {
+    pub(super) fn step_for(&mut self, requester: Option<Requester>, input: Input<'_>) {
         self.effects.clear();
         self.engine.step(self.reactor.now(), input, &mut self.effects);
         self.perform(requester);
     }
 
     /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
-    pub(in crate::net) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
+    pub(super) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
         self.step(Input::Request { client: ClientId::NOBODY, request });
         self.effects.iter().find_map(|effect| match effect {
             Effect::Reply { client: ClientId::NOBODY, reply } => Some(reply),
@@ -50,7 +50,7 @@ impl Server {
     }
 
     /// Performs the effects of the last step, in order.
-    pub(in crate::net) fn perform(&mut self, requester: Option<Requester>) {
+    pub(super) fn perform(&mut self, requester: Option<Requester>) {
         if self.effects.needs_reads() {
             self.storage.begin_reads(&mut self.effects);
         }
@@ -269,7 +269,7 @@ impl Server {
     }
 
     /// Tells the engine that nobody waits for these requests any more.
-    pub(in crate::net) fn cancel(&mut self, requests: Vec<ClientId>) {
+    pub(super) fn cancel(&mut self, requests: Vec<ClientId>) {
         requests.into_iter().for_each(|client| self.step(Input::ClientGone { client }));
     }
 

@@ -17,9 +17,9 @@ use crate::engine::internal::Engine;
 use crate::types::UnixMillis;
 use spill::Spill;
 
-pub(in crate::net) use aof::Aof;
 pub use aof::AofError;
-pub(in crate::net) use aof::Load;
+use aof::{Aof, Load};
+
 pub(in crate::net) use aof::Purpose;
 pub(in crate::net) use hold::Hold;
 pub use nodes_file::NodesFileError;
