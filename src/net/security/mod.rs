@@ -33,17 +33,9 @@ pub(super) use certificates::HttpTls;
 pub(super) use lookups::{Lookup, ReadyCommand};
 pub(super) use permissions::{Authorized, Denial, Standing};
 
-pub(super) use acl::AclChange;
 use certificates::Certificates;
-pub(super) use certificates::HttpTls;
-pub(super) use lookups::{Lookup, ReadyCommand};
-pub(super) use permissions::{Authorized, Denial, Standing};
 
-pub(super) use acl::AclChange;
-pub(super) use certificates::HttpTls;
 use lookups::Lookups;
-pub(super) use lookups::{Lookup, ReadyCommand};
-pub(super) use permissions::{Authorized, Denial, Standing};
 
 /// The owner of the users and of everything that checks them.
 pub(in crate::net) struct Security {
