@@ -185,14 +185,12 @@ impl Client {
             authenticated: false,
             input_state: InputState::Ready,
             awaiting: VecDeque::new(),
-
             is_monitor: false,
             readable: false,
             read_closed: false,
             brings_large: false,
             handed: Handed::default(),
             leaving: Leaving::Unsuspicious,
-
             counted: 0,
             output_state: OutputState::Open,
             dirty: false,

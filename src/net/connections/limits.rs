@@ -14,7 +14,7 @@ use crate::resp::ProtocolError;
 use crate::types::{Millis, UnixMillis};
 
 /// What a connection may hold that has not given the password: a request with a long password fits several times.
-pub(in crate::net) const STRANGER_HOLDS: usize = 64 * 1024;
+pub(super) const STRANGER_HOLDS: usize = 64 * 1024;
 
 /// How often idle clients and soft limits are checked, if either is configured.
 const IDLE_CHECK: Millis = Millis(1000);

@@ -376,7 +376,6 @@ impl Connections {
         writer: impl FnOnce(&Client) -> W,
     ) {
         let slot = (id.0 & ((1 << SLOT_BITS) - 1)) as u32;
-
         let Some(client) = self.get_mut(slot) else { return };
         client.output_state.wait_for(cause.hold);
         let write = writer(client);

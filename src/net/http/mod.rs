@@ -7,7 +7,8 @@
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
 //! * Endpoints: `routes`, `health`, `commands`, `dashboard` with `json`, `policy` and `schedules`.
-//! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes), `history`.
+//! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes),
+//!   `history`.
 
 mod accept;
 mod access;

@@ -28,14 +28,13 @@ use crate::command::internal::CommandTable;
 use crate::config::Configuration;
 use crate::engine::ClientId;
 use crate::types::UnixMillis;
+use certificates::Certificates;
+use lookups::Lookups;
+
 pub(super) use acl::AclChange;
 pub(super) use certificates::HttpTls;
 pub(super) use lookups::{Lookup, ReadyCommand};
 pub(super) use permissions::{Authorized, Denial, Standing};
-
-use certificates::Certificates;
-
-use lookups::Lookups;
 
 /// The owner of the users and of everything that checks them.
 pub(in crate::net) struct Security {

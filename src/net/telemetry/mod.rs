@@ -75,7 +75,6 @@ impl Telemetry {
             started: now,
             used_memory_peak: 0,
             next_memory_report: now,
-
             time_all: false,
             sample: 0,
         };
@@ -88,7 +87,6 @@ impl Telemetry {
         self.slowlog.set_threshold(slowlog_threshold(config));
         self.slowlog.set_max_len(config.slowlog_max_len as usize);
         self.latency.set_threshold(config.latency_monitor_threshold.0);
-
         self.time_all = self.slowlog.is_slow(SHORT_COMMAND_US) || config.latency_monitor_threshold.0 > 0;
     }
 

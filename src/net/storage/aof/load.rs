@@ -214,7 +214,6 @@ impl Storage {
             file.rewrites.ask();
         }
         self.aof.file = Some(Box::new(file));
-
         Ok(())
     }
 }

@@ -45,7 +45,6 @@ pub(crate) struct Aof {
     pub(super) file: Option<Box<OpenFile>>,
     /// What is being loaded.
     pub(super) load: Option<Box<Load>>,
-
     /// Messages to other nodes that wait for it: as safe as `appendfsync` says, and on the disk.
     held_messages: [VecDeque<HeldMessage>; 2],
     /// How many milliseconds the wall clock was ahead of the engine's time when the engine was told.
