@@ -1,59 +1,32 @@
-//! The mio shell: everything that touches the world. Event loop, listeners, connections, clock, signals, files.
+//! The server's I/O: event loop, connections, links, files, clock and signals.
 //!
-//! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the
-//! commands that need connections or the process. It decides nothing about jobs.
+//! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the commands that need
+//! connections or the process. It decides nothing about jobs. This file builds the owners of that state and starts the loop;
+//! ARCHITECTURE.md, "Networking", describes them.
 
-mod accept;
 mod allocator;
-mod aof;
-mod audit;
-mod barrier;
-mod bus;
-mod certificates;
-mod client;
-mod clients;
-mod clock;
-mod dispatch;
+mod config_file;
+mod connections;
 mod durable;
-mod guard;
-mod handed;
 mod http;
-mod lateness;
-mod listener;
 mod log_limit;
-mod logging;
-mod lookups;
-mod loop_cpu;
-mod nodes_file;
-mod notify;
-mod operator;
-mod parting;
-mod perform;
+mod peers;
 mod process;
-mod rights;
-mod secrets;
-mod serve;
+mod reactor;
+mod security;
 mod server;
-mod shell;
-mod sight;
-mod signals;
-mod spill;
-mod stream;
-mod tls;
-mod tokens;
-mod transaction;
-mod users;
 
-use std::fmt;
-use std::fs;
-use std::io;
+mod socket;
+mod storage;
+mod telemetry;
+
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{fmt, fs, io, thread};
 
 use mio::{Poll, Waker};
 use rand::TryRng as _;
@@ -66,18 +39,19 @@ use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
 use crate::engine::Seed;
 use crate::engine::internal::Engine;
 use crate::types::{Millis, NodeId, UnixMillis};
-use bus::{BusListener, Resolver};
-use clock::Clock;
-use listener::Listener;
-use logging::LogFile;
-use nodes_file::NodesFile;
-use operator::Operator;
-use server::{Ending, Parts, RunError, Server};
-use signals::Signals;
+use config_file::ConfigFile;
+use connections::Connections;
+use peers::{BusListener, Peers, Resolver};
+use reactor::{Ending, Reactor, Signals, tokens};
+use security::{Security, certificates, secrets};
+use server::{Parts, RunError, Server};
+use socket::listener::{self, Listener};
+use socket::tls::Acceptor;
+use storage::{NodesFile, Storage, take_cluster_name};
+use telemetry::{LogFile, Telemetry, notify};
 
-pub use aof::AofError;
-pub use listener::{ListenError, Place};
-pub use nodes_file::NodesFileError;
+pub use socket::listener::{ListenError, Place};
+pub use storage::{AofError, NodesFileError};
 
 /// Why the server could not start, or had to end.
 #[derive(Debug)]
@@ -158,17 +132,13 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
         }
     }
     secrets::take(&mut config).map_err(ServeError::Secret)?;
-    nodes_file::take_cluster_name(&mut config).map_err(ServeError::Secret)?;
+    take_cluster_name(&mut config).map_err(ServeError::Secret)?;
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
-    server.announce_seeds();
-    server.seal_links(&server.config.clone()).map_err(ServeError::Secret)?;
-    server.load_certificates(&server.config.clone()).map_err(ServeError::Secret)?;
-    server.open_audit_log().map_err(ServeError::Secret)?;
-    server.start_users().map_err(ServeError::Secret)?;
-    server.follow_barrier();
-    server.open_http();
+
+    server.start().map_err(ServeError::Secret)?;
+
     run_loop(server, &start_dir)
 }
 
@@ -228,10 +198,10 @@ fn assemble(
     let poll = setup("cannot create the event loop", Poll::new())?;
     // The system has room for one, so all other threads share it.
     let waker = setup("cannot create the event loop", Waker::new(poll.registry(), tokens::waker()))?;
-    let waker = Arc::new(waker);
+
     let signals = setup("cannot handle signals", Signals::install(poll.registry()))?;
-    let mut clock = Clock::new();
-    let now = clock.tick();
+    let reactor = Reactor::new(poll, waker, signals);
+    let (now, waker) = (reactor.now(), reactor.waker());
     let mut seed = [0; 32];
     let mut identity = [0; 40];
     let random = SysRng.try_fill_bytes(&mut seed).and_then(|()| SysRng.try_fill_bytes(&mut identity));
@@ -242,12 +212,12 @@ fn assemble(
     let nodes_path = config.path_of(config.cluster_config_file.path());
     let (mut nodes_file, nodes) = NodesFile::open(&nodes_path).map_err(ServeError::Nodes)?;
     let tls = (config.tls_port != 0)
-        .then(|| certificates::for_clients(&config, config.tls_auth_clients).map(tls::Acceptor::new))
+        .then(|| certificates::for_clients(&config, config.tls_auth_clients).map(Acceptor::new))
         .transpose();
     let tls = tls.map_err(ServeError::Secret)?;
     let listeners = open_listeners(&config, tls.as_ref()).map_err(ServeError::Listen)?;
     let bus_listeners = open_bus_listeners(&config).map_err(ServeError::Listen)?;
-    let resolver = setup("cannot look up cluster-seeds", start_resolver(&config, &waker, now))?;
+    let resolver = setup("cannot look up cluster-seeds", start_resolver(&config, waker, now))?;
     let nodes = match nodes {
         Some(nodes) => {
             tracing::info!("Node configuration loaded, I'm {}", nodes.myself().expect("it was checked").id);
@@ -263,28 +233,14 @@ fn assemble(
     // Even if nothing has changed: that it cannot be saved is better known now than when something has.
     let saved = nodes_file.save_loaded(&nodes, now);
     saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;
+    let peers = Peers::start(bus_listeners, resolver, &engine.stored().node_table(), &config, now);
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
-    let http = http::start(&config, &waker).map_err(ServeError::Listen)?;
-    let load = aof::Load::open(&config, None, now).map_err(ServeError::Aof)?;
-    let mut operator = Operator::new(&config, now, log, run_id);
-    operator.config_path = config_path;
-    Ok(Parts {
-        poll,
-        waker,
-        listeners,
-        bus_listeners,
-        resolver,
-        signals,
-        clock,
-        engine,
-        config,
-        commands,
-        nodes_file,
-        operator,
-        http,
-        load,
-        tls,
-    })
+    let http = http::start(&config, waker).map_err(ServeError::Listen)?;
+    let storage = Storage::open(nodes_file, &config, now).map_err(ServeError::Aof)?;
+    let security = Security::new(commands, tls.clone());
+    let connections = Connections::new(listeners, tls, &config, &reactor).map_err(ServeError::Loop)?;
+    let (telemetry, config_file) = (Telemetry::new(&config, now, log, run_id), ConfigFile::new(config_path));
+    Ok(Parts { reactor, engine, config, config_file, connections, peers, storage, security, telemetry, http })
 }
 
 /// Refuses what leaves nothing to listen on, for clients or for the other nodes.
@@ -301,17 +257,20 @@ fn check_places(config: &Configuration) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn open_listeners(
-    config: &Configuration,
-    tls: Option<&Rc<tls::Acceptor>>,
-) -> Result<Vec<Listener>, ListenError> {
+fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     if config.port != 0 {
-        let tcp = listener::open_tcp(config.bind.addresses(), config.port, backlog(config), Place::Tcp)?;
+        let tcp =
+            listener::open_tcp(config.bind.addresses(), config.port, listener::backlog(config), Place::Tcp)?;
         listeners.extend(tcp.into_iter().map(Listener::Tcp));
     }
     if let Some(acceptor) = tls {
-        let tcp = listener::open_tcp(config.bind.addresses(), config.tls_port, backlog(config), Place::Tls)?;
+        let tcp = listener::open_tcp(
+            config.bind.addresses(),
+            config.tls_port,
+            listener::backlog(config),
+            Place::Tls,
+        )?;
         listeners.extend(tcp.into_iter().map(|listener| Listener::Tls(listener, Rc::clone(acceptor))));
     }
     if let Some(path) = &config.unixsocket {
@@ -323,13 +282,11 @@ fn open_listeners(
 /// Where the other nodes connect: at the addresses for clients, since one of them is what others know of this node.
 fn open_bus_listeners(config: &Configuration) -> Result<Vec<BusListener>, ListenError> {
     match config.bus_port() {
-        Some(port) => listener::open_tcp(config.bind.addresses(), port, backlog(config), Place::Bus),
+        Some(port) => {
+            listener::open_tcp(config.bind.addresses(), port, listener::backlog(config), Place::Bus)
+        }
         None => Ok(Vec::new()),
     }
-}
-
-fn backlog(config: &Configuration) -> i32 {
-    config.tcp_backlog.min(i32::MAX as u32) as i32
 }
 
 /// The thread that looks up `cluster-seeds`, if there are any.
@@ -353,22 +310,15 @@ fn new_identity(random: &[u8; 40]) -> NodeId {
 }
 
 fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError> {
-    if server.config.http_port != 0 {
-        server.engine.time_deliveries();
-    }
     // Where they are now: `dir` may be changed while the server runs.
-    let pidfile = server.config.pidfile.as_ref().map(|path| server.config.path_of(path));
-    let unixsocket = server.config.unixsocket.as_ref().map(|path| server.config.path_of(path));
+    let pidfile = server.config().pidfile.as_ref().map(|path| server.config().path_of(path));
+    let unixsocket = server.config().unixsocket.as_ref().map(|path| server.config().path_of(path));
     if let Some(path) = &pidfile
         && let Err(error) = fs::write(path, format!("{}\n", std::process::id()))
     {
         tracing::warn!(%error, path = %path.display(), "cannot write the pid file");
     }
-    if server.aof.load.is_none() {
-        announce(&server);
-    } else {
-        notify::tell(notify::State::Loading);
-    }
+    server.announce();
     let ending = server.run().map_err(|error| match error {
         RunError::Loop(error) => ServeError::Loop(error),
         RunError::Aof(error) => ServeError::Aof(error),
@@ -381,7 +331,7 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
         notify::tell(notify::State::Stopping);
     }
     if ending != Ending::NoSave {
-        server.close_file();
+        server.close_aof();
     }
     server.flush_dirty();
     if let Some(path) = &pidfile {
@@ -397,35 +347,6 @@ fn run_loop(mut server: Server, start_dir: &Path) -> Result<ExitCode, ServeError
         Ending::Restart(delay) => Err(start_again(delay, start_dir)),
         _ => Ok(ExitCode::SUCCESS),
     }
-}
-
-fn announce(server: &Server) {
-    tracing::info!("Server started, Disque version {}", env!("CARGO_PKG_VERSION"));
-    if let Some(port) = server.config.bus_port() {
-        tracing::info!("Other nodes reach this one on port {port}");
-    }
-    if server.config.port != 0 {
-        tracing::info!("The server is now ready to accept connections on port {}", server.config.port);
-    }
-    if server.config.tls_port != 0 {
-        tracing::info!("Encrypted connections are accepted on port {}", server.config.tls_port);
-    }
-    if server.config.client_port() != 0
-        && server.config.refuses_other_machines()
-        && server.users.is_open(None)
-    {
-        tracing::info!(
-            "Clients of other machines are refused until there is a password or an address to listen on: set requirepass, \
-             bind, or protected-mode no"
-        );
-    }
-    if server.config.http_port != 0 {
-        tracing::info!("HTTP is served on port {}", server.config.http_port);
-    }
-    if let Some(path) = &server.config.unixsocket {
-        tracing::info!("The server is now ready to accept connections at {}", path.display());
-    }
-    notify::tell(notify::State::Ready);
 }
 
 /// Becomes a new run of the same program, with the same arguments, which may hold relative paths, and the same

@@ -1,23 +1,24 @@
 //! The HTTP port: metrics, health checks, commands and the dashboard.
 //!
 //! One thread serves all connections with hyper on a single-threaded tokio runtime. It parses, authenticates, sorts and
-//! serializes. It reads server state by sending closures to the event loop, which runs about a millisecond of them per
+//! serializes. It reads server state by sending calls to the event loop, which runs about a millisecond of them per
 //! iteration. Large scrapes therefore do not delay clients, and a stalled event loop can still be reported.
 //!
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
 //! * Endpoints: `routes`, `health`, `commands`, `dashboard` with `json`, `policy` and `schedules`.
-//! * Data sources: `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes), `history`.
+//! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes),
+//!   `history`.
 
 mod accept;
 mod access;
 mod budget;
+mod call;
 mod caller;
 mod cluster;
 mod commands;
 mod connection;
 mod dashboard;
-mod deliveries;
 mod durations;
 mod edits;
 mod gather;
@@ -37,12 +38,11 @@ mod socket;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use mio::Waker;
 use parking_lot::{Mutex, RwLock};
@@ -51,14 +51,21 @@ use tokio::runtime::{self, Runtime};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::LocalSet;
 
-use super::listener::{self, ListenError, Place};
+use super::connections::client_budget;
+use super::security::HttpTls;
+use super::socket::listener;
+use super::socket::listener::{ListenError, Place};
 use crate::acl::Users;
 use crate::config::Configuration;
 use caller::Authenticator;
-pub(crate) use deliveries::Deliveries;
 use mailbox::EventLoop;
+
+pub(super) use call::Call;
+pub(super) use gather::Overview;
+pub(super) use health::Condition;
 pub(crate) use mailbox::Mailbox;
-pub(super) use socket::HttpTls;
+pub(super) use policy::Table;
+pub(super) use reports::Report;
 
 /// Concurrent scans of all jobs or queues, for the dashboard and for `/metrics`. Further requests wait, which keeps the
 /// mailbox short for health checks.
@@ -104,7 +111,7 @@ impl Settings {
             commands: config.http_commands,
             metrics_queues: config.http_metrics_queues as usize,
             max_commands: accept::reserve_descriptors(config.maxclients),
-            reply_memory: budget::limit(super::guard::client_budget(config)),
+            reply_memory: budget::limit(client_budget(config)),
             client_timeout: Duration::from_secs(config.timeout.0),
             tcp_keepalive: Duration::from_secs(config.tcp_keepalive.0.0),
         })
@@ -142,7 +149,7 @@ pub(crate) fn start(config: &Configuration, waker: &Arc<Waker>) -> Result<Option
     if config.http_port == 0 {
         return Ok(None);
     }
-    let (addresses, backlog) = (config.http_bind.addresses(), super::backlog(config));
+    let (addresses, backlog) = (config.http_bind.addresses(), listener::backlog(config));
     let listeners = listener::open_tcp(addresses, config.http_port, backlog, Place::Http)?;
     let address = listeners.first().and_then(|listener| listener.local_addr().ok());
     let place = Place::Http(address.unwrap_or(SocketAddr::from(([0; 4], config.http_port))));

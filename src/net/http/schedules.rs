@@ -6,22 +6,23 @@ use super::caller::Caller;
 use super::response::Response;
 use super::{App, edits, json as shown};
 use crate::engine::{JobDetails, ScheduleDetails};
+use crate::net::security::filter;
 use crate::types::extras::{ENDED, LAST_ERROR, RESULT};
 
 pub(super) const USAGE: &str = "the body is {\"name\": …, \"action\": \"run\", \"pause\" or \"resume\"}\n";
 
 /// The schedules that the caller may see, with what this node knows of their last jobs.
 pub(super) async fn list(caller: &Caller, app: &App) -> Result<Value, Response> {
-    let schedules = app.event_loop.call_loaded(|server| {
-        let schedules = server.engine.schedules().into_iter();
+    let schedules = app.event_loop.read(|engine, _| {
+        let schedules = engine.schedules().into_iter();
         let with_job = schedules.map(|schedule| {
-            let job = schedule.last_job.and_then(|id| server.engine.job(&id));
+            let job = schedule.last_job.and_then(|id| engine.job(&id));
             (schedule, job)
         });
         with_job.collect::<Vec<_>>()
     });
     let mut schedules = schedules.await?;
-    schedules.retain(|(schedule, _)| crate::net::sight::sees_schedule(&caller.user, schedule));
+    schedules.retain(|(schedule, _)| filter::sees_schedule(&caller.user, schedule));
     let rows: Value = schedules.iter().map(|(schedule, job)| row(schedule, job.as_ref())).collect();
     Ok(json!({ "schedules": rows }))
 }

@@ -7,18 +7,17 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::Deliveries;
+use crate::net::connections::Deliveries;
+use crate::net::security::HttpTls;
 
 /// How long a request's head may take to arrive, including the idle time before it.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,14 +25,6 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of the following requests is buffered while watching for the end of the stream.
 const MAX_READ_AHEAD: usize = 8 * 1024;
-
-/// The TLS configuration for new connections.
-#[derive(Clone)]
-pub(in crate::net) struct HttpTls {
-    pub(in crate::net) config: Arc<ServerConfig>,
-    /// Whether all requests but health checks need a client certificate.
-    pub(in crate::net) needs_certificate: bool,
-}
 
 trait Transport: AsyncRead + AsyncWrite + Unpin {
     fn tcp(&self) -> &TcpStream;
@@ -81,8 +72,8 @@ impl Socket {
                 let peer = stream.peer_addr().ok();
                 let handshake = TlsAcceptor::from(tls.config).accept(stream);
                 let stream = tokio::time::timeout_at(deadline, handshake).await?;
-                let stream =
-                    stream.inspect_err(|error| crate::net::tls::log_refused_handshake(peer, error))?;
+                let stream = stream
+                    .inspect_err(|error| crate::net::socket::tls::log_refused_handshake(peer, error))?;
                 let has_certificate = stream.get_ref().1.peer_certificates().is_some();
                 (Box::new(stream), has_certificate)
             }

@@ -1,0 +1,112 @@
+//! Accepting client connections, or turning them away.
+
+use std::io::{self, Write as _};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::Registry;
+
+use super::Connections;
+use super::client::Closing;
+use super::deliveries::Deliveries;
+use crate::admin::Traffic;
+use crate::config::Configuration;
+use crate::net::reactor::tokens;
+use crate::net::socket::stream::Stream;
+
+const ACCEPTS_PER_EVENT: usize = 1000;
+
+impl Connections {
+    pub(in crate::net) fn accept(
+        &mut self,
+        offset: usize,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) {
+        for _ in 0..ACCEPTS_PER_EVENT {
+            match self.listeners[offset].accept(&self.unix_path) {
+                Ok((stream, peer)) => _ = self.admit(stream, peer, registry, config, traffic),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    // Out of descriptors, or the client gave up in between. Others wait in the kernel's queue;
+                    // readiness is not reported again for them, so the next turn tries again.
+                    tracing::warn!(%error, "cannot accept a connection");
+                    self.accept_again.push(offset);
+                    return;
+                }
+            }
+        }
+        self.accept_again.push(offset);
+    }
+
+    /// Takes in a connection, unless there are too many or it comes from where none may come. Returns its slot.
+    pub(in crate::net) fn admit(
+        &mut self,
+        mut stream: Stream,
+        peer: String,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) -> Option<u32> {
+        if self.len() >= config.maxclients as usize {
+            traffic.count_rejected();
+            // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
+            let _ = stream.write(b"-ERR max number of clients reached\r\n");
+            return None;
+        }
+        if !self.demands_login && config.refuses_other_machines() && stream.is_from_outside() {
+            traffic.count_rejected();
+            self.deny(stream, &peer);
+            return None;
+        }
+        let idle = Duration::from_secs(config.tcp_keepalive.0.0);
+        if !idle.is_zero()
+            && let Err(error) = stream.keep_alive(idle)
+        {
+            tracing::debug!(%error, %peer, "cannot set keep-alive");
+        }
+        tracing::debug!(%peer, "Accepted");
+        traffic.count_connection();
+        let slot = self.insert(stream, peer, self.now);
+        let registered = self.acting(slot).stream.register(registry, tokens::client(slot));
+        if let Err(error) = registered {
+            tracing::warn!(%error, "cannot watch a connection");
+            self.close(slot, Closing::Now);
+        }
+        Some(slot)
+    }
+
+    /// Accepts the connections that the previous iteration has left waiting.
+    pub(in crate::net) fn accept_waiting(
+        &mut self,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) {
+        for offset in std::mem::take(&mut self.accept_again) {
+            self.accept(offset, registry, config, traffic);
+        }
+    }
+
+    /// Registers one end of a socket pair as the client of an HTTP session, and returns the other end.
+    pub(in crate::net) fn admit_session(
+        &mut self,
+        peer: String,
+        deliveries: Arc<Deliveries>,
+        registry: &Registry,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) -> io::Result<UnixStream> {
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        theirs.set_nonblocking(true)?;
+        let slot =
+            self.admit(Stream::Unix(mio::net::UnixStream::from_std(ours)), peer, registry, config, traffic);
+        let slot = slot.ok_or_else(|| io::Error::other("max number of clients reached"))?;
+        self.acting(slot).about.relayed = Some(deliveries);
+        Ok(theirs)
+    }
+}

@@ -1,0 +1,46 @@
+//! What makes all clients wait: CLIENT PAUSE, and the start barrier.
+//!
+//! The barrier is closed while the engine catches up with its peers, before the users of clients are even checked.
+
+use super::Connections;
+use crate::types::UnixMillis;
+
+impl Connections {
+    /// The end of a CLIENT PAUSE that is in force.
+    #[inline]
+    pub(in crate::net) fn paused_until(&self) -> Option<UnixMillis> {
+        self.paused_until
+    }
+
+    /// Ends a CLIENT PAUSE whose time is over.
+    pub(in crate::net) fn end_pause(&mut self) {
+        if self.paused_until.is_some_and(|until| until <= self.now) {
+            self.paused_until = None;
+            tracing::info!("Clients are no longer paused");
+            self.resume_held_clients();
+        }
+    }
+
+    /// Lets the clients go on when the barrier has opened. True if its state has changed.
+    pub(in crate::net) fn set_barrier(&mut self, is_closed: bool) -> bool {
+        if is_closed == std::mem::replace(&mut self.is_barrier_closed, is_closed) {
+            return false;
+        }
+        if !is_closed {
+            self.slots.iter_mut().flatten().for_each(|client| client.set_login_provisional(false));
+            self.resume_held_clients();
+        }
+        true
+    }
+
+    /// Resumes every client that has input left.
+    pub(in crate::net) fn resume_held_clients(&mut self) {
+        for slot in self.slots() {
+            let client = self.acting(slot);
+            if client.readable || !client.input.is_empty() || client.read_closed || client.reader.has_begun()
+            {
+                self.mark_resume(slot);
+            }
+        }
+    }
+}

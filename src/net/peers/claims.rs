@@ -1,0 +1,310 @@
+//! Refuses a second process that claims the ID of a live member, such as a backup that was restored beside its original.
+//!
+//! The process that answers at a member's known address owns its ID. A link that another node opens is held until that is
+//! settled, and the engine sees none of its messages meanwhile:
+//!
+//! | at the known address                                          | the link is                               |
+//! |---------------------------------------------------------------|-------------------------------------------|
+//! | the same process answers                                      | accepted                                  |
+//! | nobody is reached, or another node is: the member has moved   | accepted, unless it is a restored backup  |
+//! | something accepts connections and does not answer             | closed, and judged anew when it is opened |
+//! | another process answers a PING that was sent after the claim  | refused                                   |
+//!
+//! An original that only seemed gone gets its ID back (`owners.rs`).
+//! A refused process stays refused, so that it cannot take over while the original restarts. This guards against mistakes;
+//! `cluster-secret` guards against attacks.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+
+use super::Peers;
+use super::link::{Link, Side};
+use super::members::Reach;
+use super::send::Carrier;
+use crate::admin::Cut;
+use crate::bus::internal::Message;
+use crate::bus::{Header, InstanceId, LinkNote};
+use crate::engine::internal::Engine;
+use crate::engine::{LinkId, Via};
+use crate::net::log_limit::Said;
+use crate::types::{Millis, NodeId, UnixMillis};
+
+/// How long a claim waits for a connection to the known address.
+const CONNECT_TIMEOUT: Millis = Millis(2000);
+/// How often held links are reviewed while nothing happens.
+const REVIEW_INTERVAL: Millis = Millis(50);
+/// How many refused processes are remembered.
+const MAX_REFUSED: usize = 256;
+
+/// What tells one process from another with the same node ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Process {
+    Instance(InstanceId),
+    /// Earlier releases send no instance ID, only the address that they announce.
+    Announced(Option<IpAddr>, u16),
+}
+
+/// The sender of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sender {
+    pub(super) node: NodeId,
+    process: Process,
+}
+
+impl Sender {
+    pub(super) fn of(header: &Header, frame: &[u8]) -> Sender {
+        let process =
+            InstanceId::of(frame).map_or(Process::Announced(header.ip, header.port), Process::Instance);
+        Sender { node: header.sender, process }
+    }
+
+    /// Whether it differs from every other process, also from one at the same address.
+    pub(super) fn is_unique(&self) -> bool {
+        matches!(self.process, Process::Instance(_))
+    }
+
+    pub(super) fn is_restored(&self) -> bool {
+        matches!(self.process, Process::Instance(instance) if instance.is_restored())
+    }
+}
+
+/// Who is at the other end of a link.
+#[derive(Debug, Default)]
+pub(super) struct Identity {
+    /// On an own link, who sent the last PONG. On a peer's link, whose claim was accepted.
+    sender: Option<Sender>,
+    /// PINGs and MEETs sent on an own link, and how many of them were answered.
+    pings: u64,
+    pongs: u64,
+    held: Option<Box<Claim>>,
+}
+
+impl Identity {
+    /// Whether frames in the name of this node are heard on a peer's link.
+    pub(super) fn is(&self, node: &NodeId) -> bool {
+        self.sender.as_ref().is_some_and(|sender| sender.node == *node)
+    }
+
+    pub(super) fn sender(&self) -> Option<Sender> {
+        self.sender
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.held.is_some()
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        self.sender.is_some()
+    }
+
+    pub(super) fn count_ping(&mut self) {
+        self.pings += 1;
+    }
+
+    pub(super) fn take_pong(&mut self, sender: Sender) {
+        self.sender = Some(sender);
+        self.pongs = self.pings.min(self.pongs + 1);
+    }
+}
+
+/// The first frame of a link that is held.
+#[derive(Debug)]
+struct Claim {
+    sender: Sender,
+    since: UnixMillis,
+    /// The link on which the known address was pinged since, and the number of that PING.
+    probe: Option<(LinkId, u64)>,
+    frame: Vec<u8>,
+}
+
+/// The claims that are open, and those that were refused.
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    held: Vec<u32>,
+    reviewed_at: UnixMillis,
+    refused: VecDeque<Sender>,
+}
+
+impl Claims {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        (!self.held.is_empty()).then(|| self.reviewed_at + REVIEW_INTERVAL)
+    }
+}
+
+enum Verdict {
+    Accept,
+    Refuse,
+    /// The original may be alive. The link is closed, and the next one is judged anew.
+    Unconfirmed,
+    Wait,
+    /// Ping the known address on the link in this slot, and wait.
+    Probe(u32),
+}
+
+impl Peers {
+    fn judge(&self, claim: &Claim, now: UnixMillis, node_timeout: Millis) -> Verdict {
+        if self.owners.is_evicted(&claim.sender) {
+            return Verdict::Refuse;
+        }
+        let known = self.members.address(&claim.sender.node);
+        let Some((address, reach)) = known.filter(|_| !self.owners.has_right(&claim.sender)) else {
+            return Verdict::Accept;
+        };
+        let own = self
+            .links
+            .iter()
+            .filter(|(_, link)| matches!(link.side, Side::Own { .. }) && link.address() == address);
+        let own = own.max_by_key(|(_, link)| (link.identity.is_known(), link.is_up()));
+        let answer = own.and_then(|(_, link)| link.identity.sender);
+        if answer == Some(claim.sender) {
+            return Verdict::Accept;
+        }
+        if self.claims.refused.contains(&claim.sender) {
+            return Verdict::Refuse;
+        }
+        let own = own.filter(|(_, link)| link.is_up());
+        // A connected process that is silent may just be busy.
+        let timeout =
+            if own.is_some() { CONNECT_TIMEOUT.max(Millis(node_timeout.0 / 2)) } else { CONNECT_TIMEOUT };
+        // Nodes that are restored together have never heard the originals, and accept each other.
+        let is_peer = self.instance.is_restored() && !self.owners.has_owner(&claim.sender.node);
+        let is_copy = claim.sender.is_restored() && !is_peer;
+        let may_be_alive = is_copy || own.is_some() || reach == Reach::Silent;
+        let at_timeout = if may_be_alive { Verdict::Unconfirmed } else { Verdict::Accept };
+        let wait = |verdict| if now.since(claim.since) < timeout { verdict } else { at_timeout };
+        match (own, answer) {
+            (None, _) if reach == Reach::Unreachable && !is_copy => Verdict::Accept,
+            (None, _) | (_, None) => wait(Verdict::Wait),
+            (_, Some(answer)) if answer.node != claim.sender.node => {
+                if is_copy {
+                    Verdict::Unconfirmed
+                } else {
+                    Verdict::Accept
+                }
+            }
+            (Some((slot, link)), Some(_)) => match claim.probe.filter(|(id, _)| link.own_id() == Some(*id)) {
+                Some((_, number)) if link.identity.pongs >= number => Verdict::Refuse,
+                Some(_) => wait(Verdict::Wait),
+                None => wait(Verdict::Probe(slot)),
+            },
+        }
+    }
+}
+
+impl Peers {
+    /// Judges the first frame in a node's name on a peer's link. False if the link is held or closed.
+    #[cold]
+    pub(super) fn take_claim(
+        &mut self,
+        slot: u32,
+        header: &Header,
+        frame: &[u8],
+        engine: &Engine,
+        by: Carrier<'_>,
+    ) -> bool {
+        let claim =
+            Claim { sender: Sender::of(header, frame), since: by.now, probe: None, frame: Vec::new() };
+        let verdict = self.judge(&claim, by.now, by.config.cluster_node_timeout);
+        let Some(link) = self.links.get_mut(slot) else { return false };
+        match verdict {
+            Verdict::Accept => self.admit_sender(slot, claim.sender, by),
+            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, by),
+            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, by),
+            Verdict::Wait | Verdict::Probe(_) => {
+                link.identity.held = Some(Box::new(Claim { frame: frame.to_vec(), ..claim }));
+                self.claims.held.push(slot);
+                // The other node may be holding this node's link in turn, until it has an answer.
+                self.send_on(slot, &engine.header(), &Message::Pong { gossip: Vec::new() }, by);
+            }
+        }
+        matches!(verdict, Verdict::Accept)
+    }
+
+    /// The links that are held. Each must be passed to [`Peers::review_claim`].
+    pub(in crate::net) fn take_held_links(&mut self, now: UnixMillis) -> Vec<u32> {
+        self.claims.reviewed_at = now;
+        std::mem::take(&mut self.claims.held)
+    }
+
+    /// Decides the claim of a held link if that is possible by now. Returns the first frame of one that is accepted.
+    pub(in crate::net) fn review_claim(
+        &mut self,
+        slot: u32,
+        engine: &Engine,
+        by: Carrier<'_>,
+    ) -> Option<(Via, Vec<u8>)> {
+        let mut claim = self.links.get_mut(slot)?.identity.held.take()?;
+        match self.judge(&claim, by.now, by.config.cluster_node_timeout) {
+            Verdict::Accept => {
+                self.admit_sender(slot, claim.sender, by);
+                self.mark_resume(slot);
+                let link = self.links.get_mut(slot)?;
+                link.last_input = by.now;
+                return Some((link.via(), claim.frame));
+            }
+            Verdict::Unconfirmed => self.postpone_claim(slot, claim.sender, engine, by),
+            Verdict::Refuse => self.refuse_claim(slot, claim.sender, engine, by),
+            verdict => {
+                if let Verdict::Probe(own) = verdict {
+                    self.send_on(own, &engine.header(), &Message::Ping { gossip: Vec::new() }, by);
+                    claim.probe =
+                        self.links.get(own).and_then(|link| Some((link.own_id()?, link.identity.pings)));
+                }
+                self.links.get_mut(slot).expect("only another link was used").identity.held = Some(claim);
+                self.claims.held.push(slot);
+            }
+        }
+        None
+    }
+
+    fn admit_sender(&mut self, slot: u32, sender: Sender, by: Carrier<'_>) {
+        let Some(link) = self.links.get_mut(slot) else { return };
+        link.identity.sender = Some(sender);
+        if self.members.address(&sender.node).is_some() {
+            self.set_owner(sender, by.registry);
+            self.owners.end_restore();
+        }
+    }
+
+    fn postpone_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, by: Carrier<'_>) {
+        let Some(link) = self.links.get_mut(slot) else { return };
+        link.output.push_note(&engine.header(), LinkNote::Unconfirmed);
+        if let Some(unsaid) = self.log.due(Said::Unconfirmed, by.now) {
+            tracing::warn!(
+                node = %sender.node, from = %link.address().ip(), unsaid,
+                "not accepting a node at a new address, since the original may be alive; if that is stopped, run CLUSTER MEET \
+                 with the new address"
+            );
+        }
+        self.write(slot, by.registry);
+        self.lose(slot, by.registry, "claims the ID of a node that may be alive");
+    }
+
+    fn refuse_claim(&mut self, slot: u32, sender: Sender, engine: &Engine, by: Carrier<'_>) {
+        let refused = &mut self.claims.refused;
+        if sender.is_unique() && !refused.contains(&sender) {
+            refused.push_front(sender);
+            refused.truncate(MAX_REFUSED);
+        }
+        self.traffic.count_cut(Cut::Distrusted);
+        let Some(link) = self.links.get_mut(slot) else { return };
+        link.output.push_note(&engine.header(), LinkNote::DuplicateId);
+        if let Some(unsaid) = self.log.due(Said::DuplicateId, by.now) {
+            tracing::warn!(
+                node = %sender.node, from = %link.address().ip(), unsaid,
+                "refusing a second process with the ID of a live node; is a copy of its nodes.conf in use?"
+            );
+        }
+        self.write(slot, by.registry);
+        self.lose(slot, by.registry, "claims the ID of a live node");
+    }
+}
+
+impl Link {
+    fn own_id(&self) -> Option<LinkId> {
+        match self.side {
+            Side::Own { id, .. } => Some(id),
+            Side::Peer { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,383 @@
+//! Reading what other nodes say: so much in one turn, that clients and other nodes need not wait for one.
+
+use std::io;
+
+use super::claims::Sender;
+use super::link::Link;
+use super::members::Reach;
+use super::send::Carrier;
+use super::{MAX_INPUT_HELD, Peers};
+use crate::admin::{Cut, Dropped};
+use crate::bus::internal::{Message, decode};
+use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, LinkNote, Notice};
+use crate::config::Hostname;
+use crate::engine::Via;
+use crate::engine::internal::Engine;
+use crate::net::log_limit::Said;
+use crate::net::socket::stream::ReadEnd;
+use crate::types::{JobId, Millis, UnixMillis, tls_advice};
+
+/// How much one link may bring in one turn. More than a client's share, since a link carries what all clients of
+/// another node cause.
+const BUDGET_BYTES: usize = 256 * 1024;
+const BUDGET_MESSAGES: usize = 2048;
+/// Most messages that are taken of one frame. Nodes close their batches at 64 KiB, and the shortest message takes two
+/// bytes.
+const MAX_BATCH_MESSAGES: usize = 32 * 1024;
+/// A link that uses up its share for so long without a pause is worth a line in the log.
+const BUSY: Millis = Millis(5_000);
+
+/// Why reading a link stopped.
+enum Stop {
+    /// Nothing more is there.
+    Drained,
+    /// It had its share.
+    Share,
+    /// The link waits until its sender is accepted.
+    Held,
+    /// The link is gone, or must go.
+    Gone,
+}
+
+/// A link while it is read. The engine may close it at any message, so its reader is taken out of it.
+pub(in crate::net) struct LinkReading {
+    slot: u32,
+    via: Via,
+    reader: FrameReader,
+    /// What is left of its budget.
+    bytes: usize,
+    messages: usize,
+    stop: Option<Stop>,
+}
+
+impl Peers {
+    /// Begins to read a link, unless it is gone or held. [`Peers::end_reading`] must follow.
+    pub(in crate::net) fn begin_reading(&mut self, slot: u32) -> Option<LinkReading> {
+        let link = self.links.get_mut(slot).filter(|link| !link.identity.is_held())?;
+        let reader = std::mem::replace(&mut link.reader, FrameReader::new(0));
+        self.input_held -= reader.pending();
+        Some(LinkReading {
+            slot,
+            via: link.via(),
+            reader,
+            bytes: BUDGET_BYTES,
+            messages: BUDGET_MESSAGES,
+            stop: None,
+        })
+    }
+
+    /// The next complete frame, within the budget. [`Peers::charge`] must follow.
+    #[inline]
+    pub(in crate::net) fn next_frame<'a>(
+        &mut self,
+        reading: &'a mut LinkReading,
+        by: Carrier<'_>,
+    ) -> Option<(Via, &'a mut [u8])> {
+        if reading.stop.is_some() {
+            return None;
+        }
+        match reading.reader.next_frame_mut() {
+            Ok(frame) => Some((reading.via, frame?)),
+            Err(error) => {
+                self.cut_garbage(reading.slot, error, by);
+                reading.stop = Some(Stop::Gone);
+                None
+            }
+        }
+    }
+
+    /// Counts a frame against the budget, as so many messages.
+    #[inline]
+    pub(in crate::net) fn charge(&self, reading: &mut LinkReading, messages: usize) {
+        reading.messages = reading.messages.saturating_sub(messages.max(1));
+        reading.stop = match self.links.get(reading.slot) {
+            None => Some(Stop::Gone),
+            Some(link) if link.identity.is_held() => Some(Stop::Held),
+            Some(_) => (reading.messages == 0).then_some(Stop::Share),
+        };
+    }
+
+    /// Reads from the socket once. False if the reading is over for this iteration.
+    pub(in crate::net) fn read_more(&mut self, reading: &mut LinkReading, by: Carrier<'_>) -> bool {
+        if reading.stop.is_none() {
+            reading.stop = self.read_link(reading, by).err();
+        }
+        reading.stop.is_none()
+    }
+
+    fn read_link(&mut self, reading: &mut LinkReading, by: Carrier<'_>) -> Result<(), Stop> {
+        let link = self.links.get_mut(reading.slot).ok_or(Stop::Gone)?;
+        if !link.readable {
+            return Err(Stop::Drained);
+        }
+        if reading.bytes == 0 {
+            return Err(Stop::Share);
+        }
+        let shakes_hands = link.is_shaking_hands();
+        if shakes_hands {
+            self.handshake_steps = self.handshake_steps.checked_sub(1).ok_or(Stop::Share)?;
+        }
+        let n = match read_once(link, &mut self.scratch, by.now) {
+            Ok(n) => n,
+            Err(error) => {
+                self.cut_unreadable(reading.slot, &error, by);
+                return Err(Stop::Gone);
+            }
+        };
+        if shakes_hands {
+            // Frames may have waited for it.
+            self.mark_dirty(reading.slot);
+        }
+        reading.bytes = reading.bytes.saturating_sub(n);
+        self.traffic.count_input(n);
+        reading.reader.feed(&self.scratch[..n]);
+        Ok(())
+    }
+
+    /// Gives the link its reader back, and resumes it in the next iteration if its budget has run out.
+    pub(in crate::net) fn end_reading(&mut self, reading: LinkReading, by: Carrier<'_>) {
+        let Some(link) = self.links.get_mut(reading.slot) else { return };
+        self.input_held += reading.reader.pending();
+        link.reader = reading.reader;
+        match reading.stop {
+            None | Some(Stop::Gone | Stop::Held) => {}
+            Some(Stop::Drained) => link.busy_since = None,
+            Some(Stop::Share) => self.after_share(reading.slot, by),
+        }
+        self.bound_input(by);
+    }
+
+    /// Decrypts a frame in place, and checks that it is of this cluster. False if it has nothing for the engine.
+    pub(in crate::net) fn admit_frame(&mut self, slot: u32, frame: &mut [u8], by: Carrier<'_>) -> bool {
+        self.traffic.count_frame_in();
+        if self.is_sealing() {
+            match self.unseal(slot, frame) {
+                Ok(Admitted::Frame) => {}
+                Ok(Admitted::Agreement) => return false,
+                Err(error) => {
+                    self.cut_distrusted(slot, error, by);
+                    return false;
+                }
+            }
+        }
+        if ClusterMark::excludes(self.mark, frame) {
+            self.cut_other_cluster(slot, by);
+            return false;
+        }
+        true
+    }
+
+    /// The header and the messages of an admitted frame, unless it is malformed or its sender is not accepted.
+    pub(in crate::net) fn decode_frame<'a>(
+        &mut self,
+        slot: u32,
+        via: Via,
+        frame: &'a [u8],
+        engine: &Engine,
+        by: Carrier<'_>,
+    ) -> Option<(Header, impl Iterator<Item = Result<Message<'a>, BusError>> + use<'a>)> {
+        let (header, messages) = match decode(frame, by.now) {
+            Ok(frame) => frame,
+            Err(error) => {
+                self.drop_frame(slot, error, by);
+                return None;
+            }
+        };
+        if let (Via::Peer { .. }, Some(link)) = (via, self.links.get_mut(slot)) {
+            // What is answered on a link of the peer's own; for links of this node the engine tells.
+            link.output.set_features(header.features);
+            if !link.identity.is(&header.sender) && !self.take_claim(slot, &header, frame, engine, by) {
+                return None;
+            }
+        } else if let Some(note) = LinkNote::of(frame) {
+            self.take_note(slot, note, by);
+        }
+        Some((header, messages.take(MAX_BATCH_MESSAGES)))
+    }
+
+    #[inline]
+    pub(in crate::net) fn count_message(&mut self) {
+        self.traffic.count_message_in();
+    }
+
+    /// Whether the link in this slot is still there.
+    #[inline]
+    pub(in crate::net) fn has_link(&self, slot: u32) -> bool {
+        self.links.get(slot).is_some()
+    }
+
+    /// An empty buffer for the notices of a frame. Returning it saves an allocation for the next one.
+    pub(in crate::net) fn take_notice_buffer(&mut self) -> Vec<(JobId, Notice)> {
+        std::mem::take(&mut self.notices)
+    }
+
+    pub(in crate::net) fn return_notice_buffer(&mut self, notices: Vec<(JobId, Notice)>) {
+        self.notices = notices;
+    }
+
+    /// Records who answers on an own link; its notes came before. False if the link is closed.
+    pub(in crate::net) fn take_pong(
+        &mut self,
+        slot: u32,
+        header: &Header,
+        frame: &[u8],
+        by: Carrier<'_>,
+    ) -> bool {
+        let sender = Sender::of(header, frame);
+        if self.owners.is_evicted(&sender) {
+            self.lose(slot, by.registry, "a copy of a live node answers");
+        }
+        let Some(link) = self.links.get_mut(slot) else { return false };
+        let address = link.address();
+        link.identity.take_pong(sender);
+        self.members.set_reach(address, Reach::Answering);
+        self.members.set_hostname(header.sender, &link.hostname);
+        self.members.set_tls_port(header.sender, link.tls_port);
+        if self.members.address(&header.sender).is_some_and(|(known, _)| known == address) {
+            self.set_owner(sender, by.registry);
+        }
+        true
+    }
+
+    fn take_note(&mut self, slot: u32, note: LinkNote<'_>, by: Carrier<'_>) {
+        let Some(link) = self.links.get_mut(slot) else { return };
+        match note {
+            LinkNote::Hostname(name) => {
+                Hostname::new(name).unwrap_or_default().as_str().clone_into(&mut link.hostname)
+            }
+            LinkNote::TlsPort(port) => link.tls_port = port,
+            LinkNote::Unconfirmed => {
+                if let Some(unsaid) = self.log.due(Said::RefusedAsUnconfirmed, by.now) {
+                    tracing::error!(
+                        by = %link.address(), unsaid,
+                        "the cluster does not accept this node at a new address, since the original may be alive; to replace \
+                         the original, stop it and run CLUSTER MEET with this address on a member"
+                    );
+                }
+            }
+            LinkNote::DuplicateId => {
+                if let Some(unsaid) = self.log.due(Said::RefusedAsDuplicate, by.now) {
+                    tracing::error!(
+                        by = %link.address(), unsaid,
+                        "the cluster refuses this process, since another one has its node ID; to replace that one, stop it \
+                         and restart this one. To run a copy, restore it with disque-check-aof --restore --separate"
+                    );
+                }
+            }
+        }
+    }
+
+    fn after_share(&mut self, slot: u32, by: Carrier<'_>) {
+        self.mark_resume(slot);
+        let Some(link) = self.links.get_mut(slot) else { return };
+        let since = *link.busy_since.get_or_insert(by.now);
+        if by.now.since(since) >= BUSY {
+            link.busy_since = Some(by.now);
+            let address = link.address();
+            if let Some(unsaid) = self.log.due(Said::Busy, by.now) {
+                tracing::warn!(
+                    %address, unsaid,
+                    "a node says more than this one takes in; its messages wait their turn"
+                );
+            }
+        }
+    }
+
+    /// Links end all the time. Only those that TLS has refused are worth a warning.
+    fn cut_unreadable(&mut self, slot: u32, error: &io::Error, by: Carrier<'_>) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            self.traffic.count_cut(Cut::Distrusted);
+            if let (Some(link), Some(unsaid)) =
+                (self.links.get(slot), self.log.due(Said::Uncertified, by.now))
+            {
+                tracing::warn!(
+                    address = %link.address(), error = %tls_advice::explained(error), unsaid,
+                    "closing a link between nodes: TLS has failed; all nodes need tls-cluster and certificates of one authority"
+                );
+            }
+        }
+        self.lose(slot, by.registry, &error.to_string());
+    }
+
+    fn cut_garbage(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+        self.traffic.count_cut(Cut::Garbage);
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Garbage, by.now)) {
+            let address = link.address();
+            tracing::warn!(%address, %error, unsaid, "closing a link between nodes: it brings no frames");
+        }
+        self.lose(slot, by.registry, "garbage");
+    }
+
+    /// Nothing that follows would be believed, either. A node that was not understood opens another link.
+    fn cut_distrusted(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+        self.traffic.count_dropped(reason(error));
+        self.traffic.count_cut(Cut::Distrusted);
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Distrusted, by.now)) {
+            let address = link.address();
+            tracing::warn!(
+                %address, %error, unsaid,
+                "closing a link between nodes: the other has not proved that it belongs to this cluster; all nodes need the \
+                 same cluster-secret"
+            );
+        }
+        self.lose(slot, by.registry, "not proved to be of this cluster");
+    }
+
+    fn cut_other_cluster(&mut self, slot: u32, by: Carrier<'_>) {
+        self.traffic.count_cut(Cut::Distrusted);
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::OtherCluster, by.now)) {
+            tracing::warn!(address = %link.address(), unsaid, "closing a link between nodes: the other has another cluster-name");
+        }
+        self.lose(slot, by.registry, "of another cluster");
+    }
+
+    pub(in crate::net) fn drop_frame(&mut self, slot: u32, error: BusError, by: Carrier<'_>) {
+        self.traffic.count_dropped(reason(error));
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(Said::Dropped, by.now)) {
+            tracing::warn!(address = %link.address(), %error, unsaid, "dropped a frame of another node");
+        }
+    }
+
+    /// All unfinished frames together take no more than [`MAX_INPUT_HELD`]; the longest goes first.
+    fn bound_input(&mut self, by: Carrier<'_>) {
+        while self.input_held > MAX_INPUT_HELD {
+            let longest = self.links.iter().max_by_key(|(_, link)| link.reader.pending());
+            let Some((slot, link)) = longest else { return };
+            let (address, bytes) = (link.address(), link.reader.pending());
+            self.traffic.count_cut(Cut::Stalled);
+            if let Some(unsaid) = self.log.due(Said::Stalled, by.now) {
+                tracing::warn!(%address, bytes, unsaid, "closing a link between nodes: too many unfinished frames");
+            }
+            self.lose(slot, by.registry, "unfinished frames take too much memory");
+        }
+    }
+}
+
+/// Reads once; why the link ended, if it did.
+fn read_once(link: &mut Link, scratch: &mut [u8], now: UnixMillis) -> io::Result<usize> {
+    let (n, end) = link.read(scratch)?;
+    link.readable = end == ReadEnd::More;
+    if end == ReadEnd::Eof {
+        return Err(io::Error::other("closed by the other end"));
+    }
+    if n > 0 {
+        link.last_input = now;
+    }
+    Ok(n)
+}
+
+fn reason(error: BusError) -> Dropped {
+    match error {
+        BusError::Version(_) => Dropped::Version,
+        BusError::UnknownType(_) => Dropped::UnknownType,
+        BusError::NodeId | BusError::JobId(_) => Dropped::Identity,
+        BusError::JobCount(_) | BusError::Image(_) => Dropped::Job,
+        BusError::Length { .. }
+        | BusError::Signature
+        | BusError::FrameTooShort { .. }
+        | BusError::FrameTooLong { .. } => Dropped::Length,
+        BusError::Checksum { .. } => Dropped::Checksum,
+        BusError::Distrusted(_) => Dropped::Distrusted,
+        BusError::InBatch { .. } => Dropped::Batch,
+    }
+}

@@ -1,0 +1,205 @@
+//! Logins: AUTH, and HELLO with a protocol version.
+
+use std::borrow::Cow;
+
+use super::Security;
+use crate::acl::Verified;
+use crate::command::internal::{CommandError, integer};
+use crate::config::Configuration;
+use crate::engine::internal::Engine;
+use crate::net::connections::{BAD_NAME, Cause, Client, Connections};
+use crate::net::log_limit::Said;
+use crate::resp::Protocol;
+use crate::types::limits::is_client_name;
+use crate::types::{Args, Millis};
+
+/// The user of those who name none.
+const USER: &[u8] = b"default";
+const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const CROWDED: &str = "ERR max number of clients reached for this tenant (tenant-max-connections of QCONF)";
+
+/// How long a client waits for the answer to a wrong password. Nothing else of it runs meanwhile, so one connection
+/// makes four guesses in a second, however many it sends.
+const WRONG_PASSWORD: Millis = Millis(250);
+
+/// What HELLO was asked for, once everything about it is known to be right.
+#[derive(Debug, Default)]
+struct Handshake {
+    user: Option<Verified>,
+    name: Option<Vec<u8>>,
+}
+
+impl Security {
+    /// AUTH password, or AUTH user password. A login `is_provisional` while the users may be out of date.
+    pub(in crate::net) fn auth(
+        &mut self,
+        slot: u32,
+        args: &Args<'_>,
+        connections: &mut Connections,
+        engine: &Engine,
+        config: &Configuration,
+        is_provisional: bool,
+    ) {
+        let (user, password) = match args.len() {
+            2 => (None, args.at(1)),
+            3 => (Some(args.at(1)), args.at(2)),
+            _ => return connections.refuse(slot, &CommandError::WrongArity("auth").text()),
+        };
+        let expected = config.requirepass.bytes();
+        let name = user.unwrap_or(USER);
+        match self.users.verify(name, password, expected) {
+            Some(Verified::Anybody) if user.is_none() => {
+                connections.refuse(slot, b"ERR Client sent AUTH, but no password is set");
+            }
+            Some(verified) if is_tenant_full(slot, &verified, connections, engine) => {
+                self.refuse_slowly(slot, CROWDED.as_bytes().into(), connections)
+            }
+            // Libraries send a user and a password whenever the application has them.
+            Some(verified) => {
+                log_in(connections.acting(slot), verified, is_provisional);
+                connections.reply_ok(slot);
+            }
+            None if !self.checks_permissions => connections.refuse(slot, WRONG_PASS.as_bytes()),
+            None => {
+                self.log_failed_login(slot, b"AUTH", name, connections);
+                if name != USER {
+                    return self.refuse_password(slot, WRONG_PASS, connections, is_provisional);
+                }
+                // A connection that had authenticated loses it.
+                connections.acting(slot).set_user(None);
+                self.refuse_password(slot, "ERR invalid password", connections, is_provisional);
+            }
+        }
+    }
+
+    /// HELLO with a protocol version: the handshake of Redis clients. Nothing changes unless
+    /// everything about it is right.
+    pub(in crate::net) fn handshake(
+        &mut self,
+        slot: u32,
+        args: &Args<'_>,
+        connections: &mut Connections,
+        engine: &Engine,
+        config: &Configuration,
+        is_provisional: bool,
+    ) {
+        let protocol = match integer(args.at(1)) {
+            Ok(2) => Protocol::Resp2,
+            Ok(3) => Protocol::Resp3,
+            Ok(_) => return connections.refuse(slot, b"NOPROTO unsupported protocol version"),
+            Err(_) => {
+                return connections.refuse(slot, b"ERR Protocol version is not an integer or out of range");
+            }
+        };
+        match self.read_handshake(slot, args, connections, config) {
+            Ok(Handshake { user: Some(user), .. }) if is_tenant_full(slot, &user, connections, engine) => {
+                self.refuse_slowly(slot, CROWDED.as_bytes().into(), connections);
+            }
+            Ok(handshake) => {
+                if let Some(verified) = handshake.user {
+                    log_in(connections.acting(slot), verified, is_provisional);
+                }
+                connections.greet(slot, protocol, handshake.name, engine.me());
+            }
+            Err(error) if error == WRONG_PASS.as_bytes() && self.checks_permissions => {
+                self.refuse_password(slot, WRONG_PASS, connections, is_provisional);
+            }
+            Err(error) => connections.refuse(slot, &error),
+        }
+    }
+
+    fn read_handshake(
+        &mut self,
+        slot: u32,
+        args: &Args<'_>,
+        connections: &mut Connections,
+        config: &Configuration,
+    ) -> Result<Handshake, Vec<u8>> {
+        let mut handshake = Handshake::default();
+        let mut credentials = None;
+        let mut at = 2;
+        while let Some(word) = args.get(at) {
+            match (word.to_ascii_lowercase().as_slice(), args.get(at + 1), args.get(at + 2)) {
+                (b"auth", Some(user), Some(password)) => {
+                    credentials = Some((user, password));
+                    at += 3;
+                }
+                (b"setname", Some(name), _) => {
+                    handshake.name = Some(name.to_vec());
+                    at += 2;
+                }
+                _ => return Err([b"ERR Syntax error in HELLO option '", word, b"'"].concat()),
+            }
+        }
+        if let Some((user, password)) = credentials {
+            let verified = self.users.verify(user, password, config.requirepass.bytes());
+            if verified.is_none() {
+                self.log_failed_login(slot, b"HELLO", user, connections);
+            }
+            handshake.user = Some(verified.ok_or_else(|| WRONG_PASS.as_bytes().to_vec())?);
+        } else if connections.is_anonymous(slot) {
+            return Err(NOAUTH_HELLO.to_vec());
+        }
+        match &handshake.name {
+            Some(name) if !is_client_name(name) => Err(BAD_NAME.to_vec()),
+            _ => Ok(handshake),
+        }
+    }
+
+    fn log_failed_login(&mut self, slot: u32, command: &[u8], user: &[u8], connections: &mut Connections) {
+        let now = connections.now();
+        self.log_denial(connections.acting(slot), "auth", command.to_vec(), user.to_vec(), now);
+    }
+
+    /// Refuses a wrong password, after a while. While the users may be out of date, the client is told to try again.
+    fn refuse_password(
+        &mut self,
+        slot: u32,
+        text: &'static str,
+        connections: &mut Connections,
+        is_provisional: bool,
+    ) {
+        if is_provisional {
+            return self.refuse_slowly(slot, CommandError::Loading.text(), connections);
+        }
+        self.refuse_slowly(slot, text.as_bytes().into(), connections);
+        if let Some(unsaid) = self.log.due(Said::WrongPassword, connections.now()) {
+            tracing::warn!(peer = %connections.acting(slot).peer(), unsaid, "A client gave a wrong password");
+        }
+    }
+
+    /// Refuses a login after a while, so that a client cannot keep the server busy with trying again.
+    fn refuse_slowly(&mut self, slot: u32, text: Cow<'static, [u8]>, connections: &mut Connections) {
+        let client = connections.acting(slot).block();
+        self.refusals.push_back((connections.now() + WRONG_PASSWORD, client, text));
+    }
+
+    /// Answers the failed logins that have waited long enough.
+    pub(in crate::net) fn answer_failed_logins(&mut self, connections: &mut Connections) {
+        let now = connections.now();
+        while let Some((_, client, text)) = self.refusals.pop_front_if(|(at, ..)| *at <= now) {
+            connections.reply_failure(client, &text, Cause::default());
+        }
+    }
+}
+
+fn log_in(client: &mut Client, verified: Verified, is_provisional: bool) {
+    client.set_login_provisional(is_provisional);
+    client.set_user(match verified {
+        // Nothing was proved: a password that is set later must still be given.
+        Verified::Anybody => None,
+        Verified::User(user) => Some(user),
+    });
+}
+
+/// Whether a tenant of this user has all the connections that it may have, without this one.
+fn is_tenant_full(slot: u32, verified: &Verified, connections: &Connections, engine: &Engine) -> bool {
+    let Verified::User(user) = verified else { return false };
+    engine.connection_limits().filter(|(tenant, _)| user.belongs_to(tenant)).any(|(tenant, most)| {
+        connections.other_users(slot).filter(|user| user.belongs_to(tenant)).count() >= most as usize
+    })
+}
+
+const NOAUTH_HELLO: &[u8] = b"NOAUTH HELLO must be called with the client already authenticated, otherwise the \
+    HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
+    version at the same time";

@@ -1,0 +1,511 @@
+//! What operators ask of the whole server: CONFIG, ACL, INFO, DEBUG, SHUTDOWN, SIGHUP, and the calls of the HTTP thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::step::Requester;
+use crate::admin::internal::InfoSource;
+use crate::command::internal::{CommandError, integer};
+use crate::config::{Configuration, SetError, Setting, SettingSet};
+use crate::engine::internal::{Control, Input, Request, UnresolvedSeeds};
+use crate::engine::{MemoryLevel, Persistence, UsersChange};
+use crate::net::connections::{Closing, client_budget};
+use crate::net::http::{Call, Condition, Mailbox, Overview, Report, Table};
+use crate::net::process::{self, os_text};
+use crate::net::reactor::Ending;
+use crate::net::security::AclChange;
+use crate::net::security::secrets;
+use crate::net::server::Server;
+use crate::net::storage::{AofError, Purpose};
+use crate::net::telemetry::OwnerStats;
+use crate::resp::Value;
+use crate::types::{Args, Millis};
+
+/// Parameters that only mean something together: a key without its certificate is none.
+const TLS: [Setting; 7] = [
+    Setting::TlsCluster,
+    Setting::TlsHttp,
+    Setting::TlsCertFile,
+    Setting::TlsKeyFile,
+    Setting::TlsCaCertFile,
+    Setting::TlsAuthClients,
+    Setting::TlsProtocols,
+];
+const SEAL: [Setting; 4] =
+    [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
+
+const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
+
+impl Server {
+    pub(super) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
+        let word = args.at(1).to_ascii_lowercase();
+        match (word.as_slice(), args.len()) {
+            (b"get", 3..) => {
+                let pairs = self.config.get_all(args.iter().skip(2)).into_iter();
+                let pairs = pairs.map(|(name, value)| (Value::bulk(name), Value::Bulk(value))).collect();
+                self.connections.reply(slot, Value::Map(pairs));
+            }
+            (b"set", 4..) if args.len().is_multiple_of(2) => {
+                let words: Vec<&[u8]> = args.iter().skip(2).collect();
+                match self.config_set(words.as_chunks().0) {
+                    Ok(()) => self.connections.reply_ok(slot),
+                    Err(error) => self.connections.refuse(slot, format!("ERR {error}").as_bytes()),
+                }
+            }
+            (b"resetstat", 2) => {
+                self.telemetry.reset_stats();
+                self.peers.reset_stats();
+                self.connections.reply_ok(slot);
+            }
+            (b"rewrite", 2) => match self.config_file.rewrite(&self.config) {
+                Ok(()) => self.connections.reply_ok(slot),
+                Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
+            },
+            (b"get" | b"set" | b"resetstat" | b"rewrite", _) => {
+                self.connections
+                    .refuse(slot, &[b"ERR Wrong number of arguments for CONFIG ", args.at(1)].concat());
+            }
+            _ => self
+                .connections
+                .refuse(slot, b"ERR CONFIG subcommand must be one of GET, SET, RESETSTAT, REWRITE"),
+        }
+    }
+
+    /// Tries the changes on a copy, so that values that are none, or one that cannot be applied, leave everything as it
+    /// was. The system may refuse the second of two changes after the first: then the first holds.
+    fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
+        let mut changed = self.config.clone();
+        let mut parameters = SettingSet::default();
+        for [name, value] in pairs {
+            parameters.insert(changed.set(name, value)?);
+        }
+        secrets::check_change(&changed, parameters).map_err(|reason| SetError::SecretFile { reason })?;
+        let concerned = |those: &[Setting]| those.iter().any(|one| parameters.contains(*one));
+        if concerned(&TLS) {
+            self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
+        }
+        if concerned(&SEAL) {
+            self.seal_links(&changed).map_err(|reason| SetError::SecretFile { reason })?;
+        }
+        pairs.iter().try_for_each(|[name, value]| self.config_set_one(name, value))
+    }
+
+    fn config_set_one(&mut self, name: &[u8], value: &[u8]) -> Result<(), SetError> {
+        let mut changed = self.config.clone();
+        let parameter = changed.set(name, value)?;
+        self.try_apply(parameter, &changed)?;
+        let engine = changed.engine();
+        let tell_engine = engine != self.config.engine();
+        self.config = changed;
+        self.config_file.note_change(parameter);
+        self.telemetry.configure(&self.config);
+        self.security.configure(&self.config, &mut self.connections);
+        let budget = client_budget(&self.config);
+        self.connections.set_budget(budget);
+        self.effects.set_reply_limit(budget);
+        if parameter == Setting::MaxMemory {
+            process::warn_of_memory_limit(self.config.maxmemory.0);
+        }
+        self.configure_http();
+        if let Some(warning) = self.config.lacks_http_port(parameter) {
+            tracing::warn!("{warning}");
+        }
+        if parameter == Setting::RequirePass && self.security.users().are_told() {
+            self.password_changed();
+        }
+        self.storage.change_sync_policy(&self.config);
+        if tell_engine {
+            self.step(Input::Control(Control::Settings(engine)));
+        }
+        tracing::info!(parameter = parameter.name(), "configuration changed");
+        Ok(())
+    }
+
+    /// The changes that the system may refuse.
+    fn try_apply(&mut self, parameter: Setting, changed: &Configuration) -> Result<(), SetError> {
+        match parameter {
+            Setting::Dir => std::env::set_current_dir(changed.dir.path())
+                .map_err(|error| SetError::ChangingDirectory { reason: os_text(&error) }),
+            Setting::MaxClients => match process::reserve_descriptors(changed.maxclients) {
+                Ok(granted) if granted >= changed.maxclients => Ok(()),
+                Ok(possible) => Err(SetError::TooManyClients { possible }),
+                Err(_) => Err(SetError::TooManyClients { possible: self.config.maxclients }),
+            },
+            Setting::AppendOnly => self.switch_file(changed),
+            Setting::LogLevel => {
+                self.telemetry.log().set_level(changed.loglevel);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn switch_file(&mut self, changed: &Configuration) -> Result<(), SetError> {
+        if !changed.appendonly {
+            self.turn_off_aof();
+            return Ok(());
+        }
+        self.turn_on_aof(Purpose::ToStay).map_err(|error| {
+            tracing::error!(%error, "the append-only file cannot be turned on");
+            SetError::AppendOnly
+        })
+    }
+
+    fn turn_on_aof(&mut self, purpose: Purpose) -> Result<(), AofError> {
+        if let Some(persistence) =
+            self.storage.turn_on(purpose, &mut self.engine, &self.config, &self.reactor)?
+        {
+            self.step(Input::Control(Control::Persist(persistence)));
+            self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
+        }
+        Ok(())
+    }
+
+    /// Waits for the disk. Whoever waited for the AOF is answered if all of it is written.
+    pub(super) fn turn_off_aof(&mut self) {
+        let Some(all_written) = self.storage.turn_off(&self.engine, &self.config) else { return };
+        self.step(Input::Control(Control::Persist(Persistence::Off)));
+        self.step(Input::Control(Control::DiskFailing(false)));
+        self.connections.end_holding(all_written);
+    }
+
+    /// BGREWRITEAOF.
+    pub(super) fn ask_for_rewrite(&mut self) -> Result<(), &'static [u8]> {
+        if self.storage.has_aof() {
+            return self.storage.ask_for_rewrite(&self.engine, &self.config, self.reactor.now());
+        }
+        self.turn_on_aof(Purpose::Once).map_err(|error| {
+            tracing::error!(%error, "the append-only file cannot be written");
+            b"ERR Can't write the append-only file. Check server logs.".as_slice()
+        })
+    }
+
+    /// SHUTDOWN REWRITE-AOF. If it fails, the server goes on, and so does its AOF.
+    fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
+        if self.storage.is_loading() {
+            return Ok(());
+        }
+        self.turn_off_aof();
+        let result = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now());
+        if result.is_err()
+            && self.config.appendonly
+            && let Err(error) = self.turn_on_aof(Purpose::ToStay)
+        {
+            tracing::error!(%error, "the append-only file cannot be written any more");
+        }
+        result
+    }
+
+    /// Writes and syncs everything at a clean shutdown.
+    pub(in crate::net) fn close_aof(&mut self) {
+        self.reactor.tick();
+        // A file whose clock was set has wrong times, and one without its base lacks jobs.
+        let needs_rewrite = self.follow_wall_clock() || self.storage.awaits_base();
+        self.turn_off_aof();
+        if needs_rewrite
+            && let Err(error) = self.storage.rewrite_now(&self.engine, &self.config, self.reactor.now())
+        {
+            tracing::error!(%error, "the append-only file could not be finished");
+        }
+    }
+
+    /// DEBUG LOADAOF: forgets everything and loads it again, here and now.
+    fn load_again(&mut self) -> Result<(), AofError> {
+        self.turn_off_aof();
+        self.query(Request::FlushAll);
+        self.storage.begin_loading(&self.engine, &self.config, self.reactor.now())?;
+        while self.storage.is_loading() {
+            self.continue_loading()?;
+        }
+        Ok(())
+    }
+
+    /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
+    pub(super) fn read_files_again(&mut self) {
+        match self.telemetry.log().reopen() {
+            Ok(()) => tracing::info!("log file opened again"),
+            Err(error) => tracing::error!(%error, "cannot open the log file again"),
+        }
+        if let Err(error) = self.security.open_audit_log(&self.config) {
+            tracing::error!(%error, "the audit log cannot be opened again");
+        }
+        if let Err(error) = self.read_password_again() {
+            tracing::error!(%error, "the password stays as it was");
+        }
+        if let Err(error) = self.seal_links(&self.config.clone()) {
+            tracing::error!(%error, "the secret of the cluster stays as it was");
+        }
+        match self.load_certificates(&self.config.clone()) {
+            Ok(()) => {}
+            Err(error) => {
+                tracing::error!(%error, "encrypted connections keep the certificates that they had")
+            }
+        }
+    }
+
+    fn read_password_again(&mut self) -> Result<(), String> {
+        let earlier = self.config.requirepass.clone();
+        secrets::read_password(&mut self.config)?;
+        if self.config.requirepass != earlier {
+            self.password_changed();
+        }
+        Ok(())
+    }
+
+    pub(super) fn acl_command(&mut self, slot: u32, args: &Args<'_>) {
+        let change = self.security.acl_command(slot, args, &mut self.connections, &self.engine, &self.config);
+        if let Some(AclChange { change, reply, user }) = change {
+            match self.submit_users(change) {
+                Ok(()) => {
+                    self.connections.reply(slot, reply);
+                    if let Some(user) = user {
+                        tracing::info!(user = %String::from_utf8_lossy(&user), "a user was changed");
+                    }
+                }
+                Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
+            }
+        }
+        self.storage.await_nodes_sync(slot);
+    }
+
+    /// Changes the users in the engine, and takes them from there as after a change on another node.
+    fn submit_users(&mut self, change: UsersChange) -> Result<(), String> {
+        if !self.engine.stored().has_room_for_users(&change.set) {
+            return Err("There is no room for more users, whose rules may take 4 MB in all".to_owned());
+        }
+        let changes = !change.set.is_empty() || !change.removed.is_empty();
+        if changes && !self.engine.is_alone() && !self.peers.is_closed() {
+            tracing::warn!(
+                "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
+            );
+        }
+        self.step(Input::Control(Control::Users(Box::new(change))));
+        if self.security.has_stale_users(&self.engine) {
+            self.adopt_users();
+        }
+        match self.storage.is_nodes_file_behind() {
+            true => Err("The change holds, but the node table cannot be saved; the log says why".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    pub(super) fn adopt_users(&mut self) {
+        let withdrawn = self.security.adopt_users(&mut self.engine, &self.config, &mut self.connections);
+        self.configure_http();
+        self.cancel(withdrawn);
+    }
+
+    fn password_changed(&mut self) {
+        let default = Arc::clone(self.security.users().default_user());
+        let withdrawn = self.security.recheck_connections(&default, &self.config, &mut self.connections);
+        self.configure_http();
+        self.cancel(withdrawn);
+    }
+
+    /// New connections and links use the files that this configuration names. If one cannot be used, nothing changes.
+    fn load_certificates(&mut self, config: &Configuration) -> Result<(), String> {
+        self.security.load_certificates(config, &mut self.peers, self.reactor.registry())?;
+        self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
+        Ok(())
+    }
+
+    /// Prepares the first iteration: tells the engine of the seeds, and reads the files with secrets, certificates and users.
+    pub(in crate::net) fn start(&mut self) -> Result<(), String> {
+        let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
+        self.step(Input::Control(Control::UnresolvedSeeds(UnresolvedSeeds { count, is_pending: count > 0 })));
+        self.seal_links(&self.config.clone())?;
+        self.load_certificates(&self.config.clone())?;
+        self.security.open_audit_log(&self.config)?;
+        self.adopt_users();
+        if self.config.aclfile.is_some() {
+            self.submit_users(self.security.edits_of_aclfile(&self.engine, &self.config)?)?;
+        }
+        self.security.warn_of_earlier_categories();
+        self.follow_barrier();
+        self.http.iter().for_each(Mailbox::open);
+        Ok(())
+    }
+
+    fn seal_links(&mut self, config: &Configuration) -> Result<(), String> {
+        self.peers.seal_links(config, self.reactor.registry())?;
+        self.step(Input::Control(Control::BusClosed(self.peers.is_closed())));
+        Ok(())
+    }
+
+    pub(in crate::net) fn info(&mut self, args: &Args<'_>) -> Value {
+        self.telemetry.refresh(&self.engine, self.reactor.now());
+        self.telemetry.info(
+            self.info_source(),
+            args,
+            &self.config,
+            self.config_file.path(),
+            self.connections.held(),
+        )
+    }
+
+    fn info_source(&self) -> InfoSource<'_> {
+        let (engine, config, now) = (&self.engine, &self.config, self.reactor.now());
+        let owners = OwnerStats {
+            clients: self.connections.facts(engine, config),
+            bus: self.peers.facts(),
+            loading: self.storage.loading(),
+            aof: self.storage.aof_facts(now),
+            spill: self.storage.spill_facts(engine, config),
+        };
+        self.telemetry.info_source(owners, engine, config, now)
+    }
+
+    /// The loop ends with this turn. Nothing that the client sent behind the command is run: it would be confirmed
+    /// and lost.
+    fn end(&mut self, slot: u32, ending: Ending) {
+        self.reactor.end(ending);
+        self.connections.close(slot, Closing::AfterReply);
+    }
+
+    pub(super) fn shutdown_command(&mut self, slot: u32, args: &Args<'_>) {
+        match args.get(1) {
+            None if args.len() == 1 => self.end(slot, Ending::Shutdown),
+            Some(word) if args.len() == 2 && word.eq_ignore_ascii_case(b"NOSAVE") => {
+                self.end(slot, Ending::NoSave);
+            }
+            Some(word) if args.len() == 2 && word.eq_ignore_ascii_case(b"REWRITE-AOF") => {
+                match self.rewrite_for_shutdown() {
+                    Ok(()) => self.end(slot, Ending::Shutdown),
+                    Err(error) => {
+                        tracing::error!(%error, "the append-only file cannot be rewritten");
+                        self.connections.refuse(slot, b"ERR Errors trying to SHUTDOWN. Check logs.");
+                    }
+                }
+            }
+            _ => self.connections.refuse(slot, &CommandError::Syntax.text()),
+        }
+    }
+
+    pub(super) fn debug(&mut self, slot: u32, args: &Args<'_>) {
+        let word = args.at(1).to_ascii_lowercase();
+        match (word.as_slice(), args.len()) {
+            (b"flushall", _) => self.ask_engine(Requester { slot, listing: None }, Request::FlushAll),
+            (b"sleep", 3) => self.debug_sleep(slot, args.at(2)),
+            (b"error", 3) => self.connections.refuse(slot, args.at(2)),
+            (b"loadaof", 2) => self.debug_load_aof(slot),
+            (b"audit", 2) => match self.engine.audit() {
+                Ok(()) => self.connections.reply_ok(slot),
+                Err(contradiction) => {
+                    self.connections.refuse(slot, format!("ERR {contradiction}").as_bytes())
+                }
+            },
+            (b"loop-histogram", 2) => {
+                let rows = self.telemetry.loop_histogram();
+                self.connections.reply(slot, rows);
+            }
+            (b"loop-cpu", 2) => {
+                self.connections.reply(slot, self.telemetry.take_loop_cpu());
+            }
+            (b"restart", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::Restart),
+            (b"crash-and-recover", 2 | 3) => self.debug_restart(slot, args.get(2), Ending::CrashAndRestart),
+            (b"segfault" | b"assert" | b"oom", 2) => {
+                panic!("DEBUG {} asked for a crash", String::from_utf8_lossy(&word).to_uppercase())
+            }
+            _ => {
+                let start = b"ERR Unknown DEBUG subcommand or wrong number of arguments for '".as_slice();
+                self.connections.refuse(slot, &[start, args.at(1), b"'"].concat());
+            }
+        }
+    }
+
+    /// Forgets everything and takes it from the append-only file.
+    fn debug_load_aof(&mut self, slot: u32) {
+        if !self.config.appendonly {
+            return self.connections.refuse(slot, b"ERR the append-only file is off");
+        }
+        match self.load_again() {
+            Ok(()) => self.connections.reply_ok(slot),
+            Err(error) => {
+                tracing::error!(%error, "DEBUG LOADAOF failed");
+                self.connections.refuse(slot, b"ERR Error trying to load the AOF file. Check server logs.");
+            }
+        }
+    }
+
+    /// Stops the whole server for a time; text counts as zero.
+    fn debug_sleep(&mut self, slot: u32, seconds: &[u8]) {
+        let seconds: f64 =
+            std::str::from_utf8(seconds).ok().and_then(|text| text.parse().ok()).unwrap_or(0.0);
+        // An absurd time is no time: nobody wants a server that sleeps for ever.
+        std::thread::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+        self.connections.reply_ok(slot);
+    }
+
+    fn debug_restart(&mut self, slot: u32, delay: Option<&[u8]>, ending: fn(Millis) -> Ending) {
+        match delay.map_or(Ok(0), integer) {
+            Ok(delay) => match ending(Millis(delay.max(0) as u64)) {
+                Ending::Restart(_) if self.config_file.keep_changes(&self.config).is_err() => {
+                    self.connections.refuse(slot, CANNOT_RESTART)
+                }
+                ending => self.end(slot, ending),
+            },
+            Err(error) => self.connections.refuse(slot, &error.text()),
+        }
+    }
+
+    /// Answers the calls of the HTTP thread for one time slice. The rest waits for the next iteration.
+    pub(super) fn answer_http_calls(&mut self) {
+        while let Some(mailbox) = &mut self.http
+            && let Some(call) = mailbox.next_call(self.storage.is_loading())
+        {
+            match call {
+                Call::Ping(to) => to.answer(|| ()),
+                Call::Engine(read) => read(&self.engine, self.reactor.now()),
+                Call::Table(table, to) => to.answer(|| Table::rows(self.query(table.request()))),
+                Call::Pages { cursors, search, to } => {
+                    for request in mailbox.request_pages(cursors, search, to) {
+                        self.query(request);
+                    }
+                }
+                Call::Condition(to) => to.answer(|| self.condition()),
+                Call::Overview(to) => to.answer(|| {
+                    let condition = self.condition();
+                    Overview::new(
+                        condition,
+                        &self.engine,
+                        &self.config,
+                        &self.storage,
+                        &self.connections,
+                        &self.telemetry,
+                    )
+                }),
+                Call::Metrics(to) => to.answer(|| {
+                    self.telemetry.refresh(&self.engine, self.reactor.now());
+                    let mailbox = self.http.as_ref().expect("the call came from it");
+                    let expiry = self.security.certificate_expiry();
+                    (mailbox.node_metrics(self.info_source(), &self.engine, expiry), self.telemetry.started())
+                }),
+                Call::Report(report, to) => to.answer(|| (self.engine.me(), self.report(report))),
+                Call::Session { peer, deliveries, to } => to.answer(|| {
+                    let (registry, traffic) = (self.reactor.registry(), self.telemetry.traffic());
+                    self.connections.admit_session(peer, deliveries, registry, &self.config, traffic)
+                }),
+                Call::NotReached(jobs) => self.step(Input::NotReached { jobs: &jobs }),
+            }
+        }
+    }
+
+    /// What may keep this node from accepting jobs.
+    fn condition(&mut self) -> Condition {
+        if !self.storage.is_loading() && self.engine.memory_level() == MemoryLevel::Critical {
+            // ENQUEUE without jobs runs the eviction that may make room for ADDJOB.
+            let mut no_args = [];
+            self.query(Request::Enqueue { ids: Args::new(&[], &[], &mut no_args).list_from(0) });
+        }
+        Condition::new(&self.engine, &self.storage, &self.connections, self.is_starting())
+    }
+
+    pub(super) fn report(&self, report: Report) -> serde_json::Value {
+        report.build(&self.engine, &self.config, &self.storage, &self.connections, self.telemetry.started())
+    }
+
+    fn configure_http(&self) {
+        self.http.iter().for_each(|http| http.configure(&self.config, self.security.users()));
+    }
+}

@@ -1,0 +1,359 @@
+//! The event loop, which passes inputs and effects between the engine and the owners.
+//!
+//! An iteration waits for readiness or for the next deadline, runs due timers, runs what clients and nodes have sent, each
+//! within a budget, and writes all output. The time is read once per iteration.
+//!
+//! * `requests.rs`: from a client's bytes to the engine;
+//! * `step.rs`: effects, and the inputs from links and disks;
+//! * `admin.rs`: commands and HTTP calls that concern several owners.
+
+mod admin;
+mod requests;
+mod step;
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use mio::Events;
+
+use super::allocator::Slack;
+use super::config_file::ConfigFile;
+use super::connections::{Action, Closing, Connections, client_budget};
+use super::http::Mailbox;
+use super::peers::{Carrier, Peers};
+use super::reactor::tokens::{self, Source};
+use super::reactor::{Ending, Reactor, Signal};
+use super::security::Security;
+use super::storage::{AofError, Storage};
+use super::telemetry::{Telemetry, notify};
+
+use crate::config::Configuration;
+use crate::engine::internal::{Control, Effects, Engine, Input, SpillInput};
+
+/// Everything that runs on the loop's thread. It passes inputs and effects between the engine and the owners.
+pub(in crate::net) struct Server {
+    reactor: Reactor,
+    engine: Engine,
+    /// The effects of the last step. Its buffers are reused.
+    effects: Effects,
+    config: Configuration,
+    config_file: ConfigFile,
+    connections: Connections,
+    peers: Peers,
+    storage: Storage,
+    security: Security,
+    telemetry: Telemetry,
+    http: Option<Mailbox>,
+    slack: Slack,
+}
+
+/// Why the loop cannot go on.
+#[derive(Debug)]
+pub(crate) enum RunError {
+    /// The system refuses to wait.
+    Loop(io::Error),
+    /// The append-only file cannot be loaded.
+    Aof(AofError),
+}
+
+const EVENTS: usize = 256;
+
+/// What the server is made of; see `net::assemble`.
+pub(in crate::net) struct Parts {
+    pub(in crate::net) reactor: Reactor,
+    pub(in crate::net) engine: Engine,
+    pub(in crate::net) config: Configuration,
+    pub(in crate::net) config_file: ConfigFile,
+    pub(in crate::net) connections: Connections,
+    pub(in crate::net) peers: Peers,
+    pub(in crate::net) storage: Storage,
+    pub(in crate::net) security: Security,
+    pub(in crate::net) telemetry: Telemetry,
+    pub(in crate::net) http: Option<Mailbox>,
+}
+
+impl Server {
+    pub(in crate::net) fn new(parts: Parts) -> io::Result<Server> {
+        let Parts {
+            reactor,
+            mut engine,
+            config,
+            config_file,
+            connections,
+            mut peers,
+            storage,
+            security,
+            telemetry,
+            http,
+        } = parts;
+        if !storage.is_loading() {
+            peers.listen(reactor.registry())?;
+        }
+        if config.http_port != 0 {
+            engine.time_deliveries();
+        }
+        let (effects, slack) = (Effects::new().with_reply_limit(client_budget(&config)), Slack::default());
+        Ok(Server {
+            reactor,
+            engine,
+            effects,
+            config,
+            config_file,
+            connections,
+            peers,
+            storage,
+            security,
+            telemetry,
+            http,
+            slack,
+        })
+    }
+
+    pub(in crate::net) fn config(&self) -> &Configuration {
+        &self.config
+    }
+
+    /// Runs until shutdown.
+    pub(in crate::net) fn run(&mut self) -> Result<Ending, RunError> {
+        let mut events = Events::with_capacity(EVENTS);
+        loop {
+            let has_work = self.has_work();
+            let timeout = if has_work { Some(Duration::ZERO) } else { self.time_to_sleep() };
+            match self.reactor.wait(&mut events, timeout, has_work) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                result => result.map_err(RunError::Loop)?,
+            }
+            self.connections.set_time(self.reactor.now());
+            self.telemetry.traffic().turn(self.reactor.now());
+            self.turn(&events);
+            self.continue_loading().map_err(RunError::Aof)?;
+            self.telemetry.turn_ended(self.reactor.clock().since_tick());
+            if let Some(ending) = self.reactor.ending() {
+                if !self.storage.is_loading() {
+                    self.step(Input::Control(Control::Shutdown));
+                    self.flush_dirty();
+                }
+                return Ok(ending);
+            }
+        }
+    }
+
+    fn turn(&mut self, events: &Events) {
+        self.drop_vanished(events);
+        self.advance();
+        let resumed = self.connections.take_resumed();
+        let resumed_links = self.peers.take_resumed_links();
+        for event in events {
+            self.event(event);
+        }
+        self.connections.accept_waiting(self.reactor.registry(), &self.config, self.telemetry.traffic());
+        for slot in resumed {
+            let action = self.connections.resume(slot);
+            self.apply(slot, action);
+        }
+        self.peers.accept_waiting(Carrier::new(&self.reactor, &self.config));
+        for slot in resumed_links {
+            if self.peers.resume(slot) {
+                self.serve_link(slot);
+            }
+        }
+        if !self.reactor.is_catching_up() {
+            self.watch_links();
+        }
+        self.continue_lookups();
+        self.peers.look_for_seeds(&self.engine, self.reactor.now());
+        if self.security.watch_certificates(&self.config, &mut self.peers, &self.reactor) {
+            self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));
+        }
+        self.storage.maintain_nodes_file(&self.engine, self.reactor.now());
+        self.connections.end_pause();
+        self.follow_barrier();
+        self.security.answer_failed_logins(&mut self.connections);
+        self.housekeeping();
+        self.storage.continue_rewrite(&self.engine);
+        self.answer_http_calls();
+        if self.storage.can_spill() {
+            self.write_segments();
+            if self.storage.has_segment_threads() {
+                self.finish_reads();
+                self.storage.reclaim_segments(&self.engine, self.reactor.now());
+            }
+        }
+        self.storage.submit_records();
+        self.flush_dirty();
+        self.release_held();
+    }
+
+    /// How long until something is due; `None` is for ever.
+    fn time_to_sleep(&mut self) -> Option<Duration> {
+        let asked = self.http.as_ref().is_some_and(Mailbox::is_due);
+        if asked || self.reactor.is_catching_up() || self.storage.is_loading() {
+            return Some(Duration::ZERO);
+        }
+        let deadlines = [
+            self.engine.next_deadline(),
+            self.connections.next_deadline(&self.config),
+            self.peers.next_deadline(),
+            self.storage.next_deadline(&self.engine),
+            self.security.next_deadline(&self.config),
+        ];
+        let until = deadlines.into_iter().flatten().min().map(|next| self.reactor.time_until(next));
+        [until, self.storage.time_to_rewrite(), self.slack.pause()].into_iter().flatten().min()
+    }
+
+    /// Whether something is left of what clients and nodes have sent.
+    fn has_work(&self) -> bool {
+        self.connections.has_work() || self.peers.has_work()
+    }
+
+    /// Lets due timers act.
+    fn advance(&mut self) {
+        // What was restored is put in order when all is.
+        if self.storage.is_loading() || self.reactor.is_catching_up() {
+            return;
+        }
+        if self.engine.next_deadline().is_some_and(|at| at <= self.reactor.now()) {
+            self.effects.clear();
+            let begin = Instant::now();
+            self.engine.advance(self.reactor.now(), &mut self.effects);
+            self.telemetry.timers_ran(self.reactor.now(), begin.elapsed());
+            self.perform(None);
+        }
+    }
+
+    /// Clients that wait for a job and are gone must not be handed one by a timer, nor by those who come after
+    /// them in the same turn.
+    fn drop_vanished(&mut self, events: &Events) {
+        for event in events {
+            let Source::Client(slot) = tokens::source(event.token()) else { continue };
+            let closed = event.is_read_closed() || event.is_write_closed() || event.is_error();
+            if closed && self.connections.get(slot).is_some_and(|client| client.is_blocked()) {
+                self.close_now(slot);
+            }
+        }
+    }
+
+    fn event(&mut self, event: &mio::event::Event) {
+        match tokens::source(event.token()) {
+            Source::Client(slot) => {
+                let action = self.connections.take_event(slot, event);
+                self.apply(slot, action);
+            }
+            Source::Link(slot) => self.link_event(slot, event),
+            Source::Listener(offset) => self.connections.accept(
+                offset,
+                self.reactor.registry(),
+                &self.config,
+                self.telemetry.traffic(),
+            ),
+            Source::BusListener(offset) => {
+                self.peers.accept(offset, Carrier::new(&self.reactor, &self.config))
+            }
+            Source::Signal(offset) => self.signal(offset),
+            Source::Waker => {
+                self.http.iter_mut().for_each(Mailbox::woken);
+                while let Some((unresolved, addresses)) = self.peers.take_seeds() {
+                    self.step(Input::Control(Control::UnresolvedSeeds(unresolved)));
+                    self.step(Input::Control(Control::Seeds(addresses)));
+                }
+                self.disk_event();
+            }
+        }
+    }
+
+    fn signal(&mut self, offset: usize) {
+        match self.reactor.receive_signal(offset) {
+            Some(Signal::Shutdown(name)) => {
+                tracing::info!("Received {name} scheduling shutdown...");
+                self.reactor.end(Ending::Shutdown);
+            }
+            Some(Signal::Reopen) => self.read_files_again(),
+            None => {}
+        }
+    }
+
+    /// Writes all output, and closes who is to be closed: the one place where anything leaves. Other nodes come first,
+    /// since clients wait for what these answer.
+    pub(in crate::net) fn flush_dirty(&mut self) {
+        if let Err(slots) = self.storage.sync_nodes_file(&self.engine, self.reactor.now()) {
+            slots.into_iter().for_each(|slot| self.connections.close(slot, Closing::Now));
+        }
+        self.peers.flush(&self.reactor);
+        while let Some(dirty) = self.connections.take_dirty() {
+            for slot in dirty {
+                let action =
+                    self.connections.flush(slot, &self.storage, &self.config, self.telemetry.traffic());
+                self.apply(slot, action);
+            }
+        }
+        // What closing clients made the engine say.
+        self.peers.flush(&self.reactor);
+        self.connections.recycle_slots();
+        self.peers.recycle_slots();
+    }
+
+    /// What is done from time to time while there are turns: idle clients, soft limits, memory in use.
+    fn housekeeping(&mut self) {
+        self.slack.used(self.engine.memory_use().total(), self.engine.job_count());
+        for slot in self.connections.eviction_order() {
+            let action = self.connections.evict(slot);
+            self.apply(slot, action);
+        }
+        // The loop does not sleep while one is due.
+        if self.storage.next_rewrite().is_some_and(|at| at <= self.reactor.now()) {
+            self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
+        }
+        if self.telemetry.is_memory_report_due(self.reactor.now()) {
+            self.connections.count_all_held();
+            self.step(Input::Control(Control::ShellMemory(self.peers.heap_bytes() as u64)));
+            self.telemetry.saw_memory(self.engine.memory_use().total());
+            self.follow_wall_clock();
+            self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
+        }
+        self.connections.timed_out(&self.config).into_iter().for_each(|slot| self.close_now(slot));
+    }
+
+    /// Tells the log and the service manager whether the server is ready.
+    pub(in crate::net) fn announce(&self) {
+        if self.storage.is_loading() {
+            notify::tell(notify::State::Loading);
+        } else {
+            notify::ready(&self.config, self.security.users().is_open(None));
+        }
+    }
+
+    #[inline]
+    fn apply(&mut self, slot: u32, action: Action) {
+        match action {
+            Action::Wait => {}
+            Action::Serve => self.serve(slot),
+            Action::Close => self.close_now(slot),
+        }
+    }
+
+    /// Closes a connection, and tells the engine what was pending on it.
+    fn close_now(&mut self, slot: u32) {
+        let Some(closed) = self.connections.close_now(slot, self.reactor.registry()) else { return };
+        self.cancel(closed.requests);
+        for job in &closed.unread {
+            self.step(Input::Spill(SpillInput::Postpone(job)));
+        }
+        if !closed.lost.is_empty() {
+            self.step(Input::NotReached { jobs: &closed.lost });
+        }
+    }
+
+    /// Whether the start barrier is closed, so that no client is served. While the AOF loads, the commands that need it are
+    /// refused instead.
+    #[inline]
+    fn is_starting(&self) -> bool {
+        self.engine.is_starting() && !self.storage.is_loading()
+    }
+
+    fn follow_barrier(&mut self) {
+        let is_starting = self.is_starting();
+        if self.connections.set_barrier(is_starting) {
+            self.http.iter().for_each(|http| http.hold_requests(is_starting));
+        }
+    }
+}

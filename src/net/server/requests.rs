@@ -1,0 +1,436 @@
+//! The path of a request: from the bytes that a connection has read, through the published order of checks, to the engine or
+//! to the owner that answers it.
+
+use super::Server;
+use super::step::Requester;
+use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
+use crate::command::{self, Flags, write_command_info};
+use crate::engine::internal::{Input, Refusal, Reply, Request};
+use crate::engine::{GetJob, Wait};
+use crate::net::connections::{Budget, QueuedCommand, Ran};
+use crate::net::security::{Authorized, Denial, Lookup, ReadyCommand, Standing};
+use crate::net::telemetry::Timing;
+use crate::resp::{Next, RequestReader, Value};
+use crate::types::{Args, Span};
+
+/// Whether a command may wait before it answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Waiting {
+    Allowed,
+    /// The same for a user that may not do everything: what is asked of the engine is looked at.
+    WithinLimits,
+    /// Inside EXEC, whose replies come together: GETJOB takes what there is.
+    Forbidden,
+}
+
+/// Why a command does not run as it is.
+enum NotAdmitted {
+    Refused(CommandError),
+    /// Its user may run it, but may not do everything.
+    Restricted(&'static CommandSpec),
+}
+
+impl From<CommandError> for NotAdmitted {
+    fn from(error: CommandError) -> NotAdmitted {
+        NotAdmitted::Refused(error)
+    }
+}
+
+impl Server {
+    /// Runs what a client has sent, and reads more, until it is drained, held or over its budget.
+    pub(super) fn serve(&mut self, slot: u32) {
+        if !self.continue_exec(slot) {
+            return;
+        }
+        let mut reading = self.connections.begin_reading(slot);
+        while let Some((bytes, reader, budget)) =
+            self.connections.next_input(&mut reading, &self.engine, self.telemetry.traffic())
+        {
+            let ran = self.run_requests(slot, reader, bytes, budget);
+            self.connections.keep_rest(&mut reading, ran);
+        }
+        let withdrawn = self.connections.end_reading(reading);
+        if !withdrawn.is_empty() {
+            self.cancel(withdrawn);
+        }
+    }
+
+    /// Runs the requests in `buffer` one after the other.
+    fn run_requests(
+        &mut self,
+        slot: u32,
+        reader: &mut RequestReader,
+        buffer: &[u8],
+        budget: &mut Budget,
+    ) -> Ran {
+        let mut at = 0;
+        loop {
+            let rest = &buffer[at..];
+            if self.reactor.ending().is_some() || !self.connections.may_run(slot, budget, reader, rest) {
+                return Ran::Held { at };
+            }
+            match reader.next(rest) {
+                Ok(Next::Request { .. })
+                    if (self.connections.paused_until().is_some()
+                        || self.storage.throttles()
+                        || self.is_starting())
+                        && self.must_pause(&reader.args(rest)) =>
+                {
+                    self.connections.acting(slot).pause();
+                    return Ran::Held { at };
+                }
+                Ok(Next::Request { end }) => {
+                    let before = self.engine.effort();
+                    self.execute(slot, reader.args(rest));
+                    reader.finish();
+                    at += end;
+                    budget.charge(self.engine.effort().since(before));
+                }
+                Ok(Next::NeedMore { keep }) => return Ran::NeedMore { at, keep },
+                Err(error) => {
+                    self.connections.refuse_garbage(slot, error);
+                    return Ran::Held { at: buffer.len() };
+                }
+            }
+        }
+    }
+
+    /// Whether a request must wait until CLIENT PAUSE is over, bodies have moved to disk, or the start barrier has opened.
+    #[cold]
+    fn must_pause(&self, args: &Args<'_>) -> bool {
+        let is_paused = self.connections.paused_until().is_some();
+        let waits = if is_paused { CommandSpec::waits_for_pause } else { CommandSpec::brings_bodies };
+        self.is_starting() || command::internal::resolve(self.security.commands(), args).is_ok_and(waits)
+    }
+
+    /// Runs one request of a client, and answers it unless it blocks.
+    fn execute(&mut self, slot: u32, args: Args<'_>) {
+        match self.admit_command(slot, &args) {
+            Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::Allowed),
+            Ok(None) => {}
+            Err(NotAdmitted::Refused(error)) => self.connections.reject(slot, &error.text()),
+            Err(NotAdmitted::Restricted(spec)) => self.execute_within_limits(slot, spec, args),
+        }
+        self.connections.end_command(slot);
+    }
+
+    /// The checks before a command runs; `None` if it was kept for EXEC instead.
+    fn admit_command(
+        &mut self,
+        slot: u32,
+        args: &Args<'_>,
+    ) -> Result<Option<&'static CommandSpec>, NotAdmitted> {
+        let spec = command::internal::resolve(self.security.commands(), args)?;
+        let client = self.connections.acting(slot);
+        if self.security.is_restricted(client)
+            && !spec.is_allowed_without_auth()
+            && let Standing::Restricted =
+                self.security.check_command(client, spec, args, self.reactor.now())?
+        {
+            return Err(NotAdmitted::Restricted(spec));
+        }
+        Ok(self.admit_now(slot, spec, args)?)
+    }
+
+    /// Runs a command of a user that may run it, but not with every queue.
+    #[cold]
+    #[inline(never)]
+    fn execute_within_limits(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>) {
+        let is_queued = self.connections.acting(slot).is_in_transaction();
+        if is_queued
+            && let Err(text) = self.security.authorize_queued(
+                self.connections.acting(slot),
+                spec,
+                args.iter(),
+                &self.engine,
+                self.reactor.now(),
+            )
+        {
+            return self.connections.reject(slot, &text);
+        }
+        match self.admit_now(slot, spec, &args) {
+            Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::WithinLimits),
+            Ok(None) => {}
+            Err(error) => self.connections.reject(slot, &error.text()),
+        }
+    }
+
+    /// The checks that are the same for all users.
+    #[inline(always)]
+    fn admit_now(
+        &mut self,
+        slot: u32,
+        spec: &'static CommandSpec,
+        args: &Args<'_>,
+    ) -> Result<Option<&'static CommandSpec>, CommandError> {
+        let client = self.connections.acting(slot);
+        client.set_last_command(Some(spec));
+        if spec.needs_working_aof()
+            && let Some(why) = self.storage.aof_failure()
+        {
+            return Err(CommandError::AofBroken(why.to_owned()));
+        }
+        if self.storage.is_loading() && !spec.is_allowed_while_loading() {
+            return Err(CommandError::Loading);
+        }
+        if client.is_in_transaction() && !spec.flags.has(Flags::AT_ONCE) {
+            return self.connections.queue_command(slot, spec, args).map(|()| None);
+        }
+        Ok(Some(spec))
+    }
+
+    /// Runs a command and records it.
+    fn run_command(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
+        if self.security.has_audit_log() {
+            self.security.audit(self.connections.acting(slot), spec, &args, self.reactor.clock().now_us());
+        }
+        if self.connections.has_monitors() {
+            self.connections.show_monitors(slot, spec, &args, self.reactor.clock().now_us());
+        }
+        match self.telemetry.begin(spec, args.len()) {
+            Timing::Untimed => self.run_spec(slot, spec, args, waiting),
+            Timing::Sample(begin) => {
+                self.run_spec(slot, spec, args, waiting);
+                self.telemetry.sampled(spec, begin.elapsed());
+            }
+            Timing::Each(begin) => {
+                let kept = self.telemetry.keep_args(spec, &args);
+                self.run_spec(slot, spec, args, waiting);
+                self.telemetry.ended(spec, begin.elapsed(), kept, self.reactor.now());
+            }
+        }
+    }
+
+    fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
+        match spec.runs {
+            Runs::InEngine(_) if waiting != Waiting::Allowed => {
+                let (client, may_wait) = (self.connections.acting(slot), waiting != Waiting::Forbidden);
+                match self.security.begin_lookup(slot, client, spec, &args, may_wait, &self.engine) {
+                    Some(lookup) => self.look_up(lookup),
+                    None => self.run_checked(slot, spec, args, may_wait),
+                }
+            }
+            Runs::InEngine(parse) => match parse(args) {
+                Ok(request) => self.ask_engine(Requester { slot, listing: None }, request),
+                Err(error) => self.connections.refuse(slot, &error.text()),
+            },
+            Runs::InShell(command) => self.run_in_shell(slot, command, args),
+        }
+    }
+
+    /// Runs a command of the engine within the permissions of its user.
+    #[cold]
+    #[inline(never)]
+    fn run_checked(&mut self, slot: u32, spec: &CommandSpec, args: Args<'_>, may_wait: bool) {
+        let Runs::InEngine(parse) = spec.runs else { unreachable!("the shell's commands name no jobs") };
+        let request = match parse(args) {
+            Ok(request) => request,
+            Err(error) => return self.connections.refuse(slot, &error.text()),
+        };
+        let (client, mut room) = (self.connections.acting(slot), Vec::new());
+        match self.security.authorize(client, request, &mut room, &self.engine, self.reactor.now()) {
+            Ok(Authorized { request, listing }) => {
+                self.ask_engine(
+                    Requester { slot, listing },
+                    if may_wait { request } else { without_waiting(request) },
+                );
+            }
+            Err(Denial::Error(text)) => self.connections.refuse(slot, &text),
+            Err(Denial::UnknownJob(id)) => {
+                let refusal = match self.query(Request::Working { id: Some(id), lease: None, progress: None })
+                {
+                    Some(Reply::Refused(Refusal::Cancelled)) => Refusal::Cancelled,
+                    _ => Refusal::Stale,
+                };
+                self.connections.refuse(slot, &refusal_text(refusal));
+            }
+        }
+    }
+
+    /// Asks the other nodes for the queues of the jobs that a restricted user names.
+    fn look_up(&mut self, lookup: Lookup) {
+        for request in self.security.start_round(lookup, &self.engine, self.reactor.now()) {
+            self.query(request);
+        }
+    }
+
+    /// Goes on with the commands whose round of a lookup is over.
+    pub(super) fn continue_lookups(&mut self) {
+        for lookup in self.security.take_finished_rounds(self.reactor.now()) {
+            if !lookup.is_awaited(&self.connections) {
+                continue;
+            }
+            if !lookup.is_complete() {
+                self.look_up(lookup);
+                continue;
+            }
+            let ReadyCommand { slot, spec, mut words, may_wait } = self.security.apply_lookup(lookup);
+            self.connections.acting(slot).unblock();
+            let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+            self.run_checked(slot, spec, Args::new(&spans, &[], &mut words), may_wait);
+            self.security.end_lookup(&mut self.engine);
+            self.connections.resume_if_answered(slot);
+        }
+    }
+
+    /// Hands a request to the engine; the client is blocked until the reply comes, most often in the same step.
+    pub(super) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
+        let slot = requester.slot;
+        if self.config.http_page {
+            self.connections.acting(slot).note_fetched_queues(&request);
+        }
+        let client = self.connections.acting(slot).block();
+        self.step_for(Some(requester), Input::Request { client, request });
+    }
+
+    /// Runs a command that needs connections, files or the process.
+    fn run_in_shell(&mut self, slot: u32, command: ShellCommand, args: Args<'_>) {
+        match command {
+            ShellCommand::Auth => {
+                let is_provisional = self.awaits_users();
+                self.security.auth(
+                    slot,
+                    &args,
+                    &mut self.connections,
+                    &self.engine,
+                    &self.config,
+                    is_provisional,
+                );
+            }
+            ShellCommand::Ping => self.connections.ping(slot, &args),
+            ShellCommand::Echo => self.connections.reply(slot, Value::bulk(args.at(1))),
+            ShellCommand::Select => self.connections.select(slot, args.at(1)),
+            ShellCommand::Quit => self.connections.quit(slot),
+            ShellCommand::Reset => self.connections.reset(slot),
+            ShellCommand::HelloHandshake => {
+                let is_provisional = self.awaits_users();
+                self.security.handshake(
+                    slot,
+                    &args,
+                    &mut self.connections,
+                    &self.engine,
+                    &self.config,
+                    is_provisional,
+                );
+            }
+            ShellCommand::Info => {
+                let info = self.info(&args);
+                self.connections.reply(slot, info);
+            }
+            ShellCommand::Config => self.config_command(slot, &args),
+            ShellCommand::Client => {
+                let withdrawn = self.connections.client_command(slot, args);
+                self.cancel(withdrawn);
+            }
+            ShellCommand::Acl => self.acl_command(slot, &args),
+            ShellCommand::Slowlog => {
+                let answer = self.telemetry.slowlog_command(&args);
+                self.connections.reply(slot, answer);
+            }
+            ShellCommand::Latency => {
+                let answer = self.telemetry.latency_command(&args, self.reactor.now());
+                self.connections.reply(slot, answer);
+            }
+            ShellCommand::Monitor => self.connections.monitor(slot),
+            ShellCommand::Debug => self.debug(slot, &args),
+            ShellCommand::Command => self.command(slot, &args),
+            ShellCommand::Time => self.time(slot),
+            ShellCommand::Shutdown => self.shutdown_command(slot, &args),
+            ShellCommand::Bgrewriteaof => match self.ask_for_rewrite() {
+                Ok(()) => self
+                    .connections
+                    .reply(slot, Value::status("Background append only file rewriting started")),
+                Err(text) => self.connections.refuse(slot, text),
+            },
+            ShellCommand::Multi => self.connections.multi(slot),
+            ShellCommand::Exec => self.exec(slot),
+            ShellCommand::Discard => self.connections.discard(slot),
+            ShellCommand::Watch => self.connections.watch(slot),
+            ShellCommand::Unwatch | ShellCommand::Readonly | ShellCommand::Readwrite => {
+                self.connections.reply_ok(slot)
+            }
+        }
+    }
+
+    fn command(&mut self, slot: u32, args: &Args<'_>) {
+        let protocol = self.connections.acting(slot).protocol();
+        if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"info")) {
+            return self.connections.reply_with(slot, |protocol, out| {
+                write_command_info(self.security.commands(), args, protocol, out)
+            });
+        }
+        match command_reply(self.security.commands(), args, protocol) {
+            Ok(answer) => self.connections.reply(slot, answer),
+            Err(error) => self.connections.refuse(slot, &error.text()),
+        }
+    }
+
+    fn time(&mut self, slot: u32) {
+        let us = self.reactor.clock().now_us();
+        let parts = [us / 1_000_000, us % 1_000_000];
+        self.connections.reply(slot, parts.iter().map(|part| Value::bulk(part.to_string())).collect());
+    }
+
+    /// Whether logins are checked before the peers have told of changed users.
+    fn awaits_users(&self) -> bool {
+        self.storage.is_loading() && self.peers.is_closed() && !self.engine.is_alone()
+    }
+
+    /// EXEC: runs what was kept, one after the other. GETJOB takes what there is instead of waiting. ADDJOB waits for
+    /// its replicas, and other clients are served meanwhile.
+    fn exec(&mut self, slot: u32) {
+        let transaction = match self.connections.take_transaction(slot) {
+            Ok(transaction) => transaction,
+            Err(error) => return self.connections.refuse(slot, &error.text()),
+        };
+        if let Err(why) = self.check_again(slot, transaction.commands()) {
+            let text = [b"EXECABORT Transaction discarded because of: ", &why[..]].concat();
+            return self.connections.refuse(slot, &text);
+        }
+        self.connections.begin_exec(slot, transaction);
+        self.continue_exec(slot);
+    }
+
+    /// Runs what is left of an EXEC, until a command waits. False if something is left.
+    fn continue_exec(&mut self, slot: u32) -> bool {
+        while let Some(((spec, mut words), exec)) =
+            self.connections.next_of_exec(slot, self.effects.reply_limit())
+        {
+            let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+            self.run_command(slot, spec, Args::new(&spans, &[], &mut words), Waiting::Forbidden);
+            self.connections.acting(slot).set_last_command(exec);
+        }
+        self.connections.pause_exec(slot)
+    }
+
+    /// Repeats the checks whose outcome may have changed since the commands were queued.
+    fn check_again(&mut self, slot: u32, commands: &[QueuedCommand]) -> Result<(), Vec<u8>> {
+        let is_restricted = self.security.is_restricted(self.connections.acting(slot));
+        for (spec, words) in commands {
+            if let Some(why) = self.storage.aof_failure().filter(|_| spec.needs_working_aof()) {
+                return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
+            }
+            if is_restricted {
+                self.security.authorize_queued(
+                    self.connections.acting(slot),
+                    spec,
+                    words.iter().map(Vec::as_slice),
+                    &self.engine,
+                    self.reactor.now(),
+                )?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn without_waiting(request: Request<'_>) -> Request<'_> {
+    match request {
+        Request::GetJob(get) => Request::GetJob(GetJob { wait: Wait::No, ..get }),
+        Request::GetByPattern(mut get) => {
+            get.wait = Wait::No;
+            Request::GetByPattern(get)
+        }
+        other => other,
+    }
+}

@@ -1,0 +1,380 @@
+//! Steps of the engine: performs their effects, and passes on what links and disks have to report.
+
+use super::Server;
+use crate::acl::Right;
+use crate::bus::internal::{Durability, Message};
+use crate::bus::{Header, Notice};
+use crate::config::Setting;
+use crate::engine::internal::{Control, Effect, Input, Outgoing, Refusal, Reply, Request, SpillInput};
+use crate::engine::{ClientId, Persistence, Via};
+use crate::net::connections::Cause;
+use crate::net::http::Report;
+use crate::net::peers::Carrier;
+use crate::net::security::filter;
+use crate::net::storage::AofError;
+use crate::types::JobId;
+
+/// How many messages a row of policies counts as.
+const CHANGE_COST: usize = 8;
+/// Most notices that the engine takes in at once. Their jobs and effects must stay in the processor's first cache.
+const NOTICES_AT_ONCE: usize = 64;
+
+/// The client whose request a step runs.
+#[derive(Clone, Copy)]
+pub(super) struct Requester {
+    pub(super) slot: u32,
+    /// What its reply is filtered by, if it lists the rows of all queues.
+    pub(super) listing: Option<Right>,
+}
+
+impl Server {
+    /// Hands an input to the engine and performs the effects. No client's request is being run.
+    pub(super) fn step(&mut self, input: Input<'_>) {
+        self.step_for(None, input);
+    }
+
+    #[inline]
+    pub(super) fn step_for(&mut self, requester: Option<Requester>, input: Input<'_>) {
+        self.effects.clear();
+        self.engine.step(self.reactor.now(), input, &mut self.effects);
+        self.perform(requester);
+    }
+
+    /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
+    pub(super) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
+        self.step(Input::Request { client: ClientId::NOBODY, request });
+        self.effects.iter().find_map(|effect| match effect {
+            Effect::Reply { client: ClientId::NOBODY, reply } => Some(reply),
+            _ => None,
+        })
+    }
+
+    /// Performs the effects of the last step, in order.
+    pub(super) fn perform(&mut self, requester: Option<Requester>) {
+        let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
+        let (now, port) = (reactor.now(), config.client_port());
+        if effects.needs_reads() {
+            storage.begin_reads(effects);
+        }
+        let hold = storage.append(effects);
+        let cause = Cause { requester: requester.map(|requester| requester.slot), hold };
+        let listing = requester.and_then(|requester| requester.listing);
+        let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
+        let by = Carrier::new(reactor, config);
+        for effect in effects.iter() {
+            match (effect, &unsaved) {
+                // Nobody is told OK about a change that a restart would forget.
+                (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
+                    connections.reply_failure(*client, why.as_bytes(), cause);
+                }
+                // Nor is another node told that tombstones are stored.
+                (Effect::Send { message: Outgoing::Other(message), .. }, _)
+                    if (has_saved && message.durability() == Durability::AfterLogAndNodeTable)
+                        && (unsaved.is_some() || !storage.try_sync_nodes_file(engine, now)) => {}
+                (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
+                    http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
+                    security.take_lookup_answer(*question, piece, now);
+                }
+                (Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) }, _) => {
+                    let text = storage.out_of_memory_text(engine, config);
+                    connections.reply_failure(*client, text.as_bytes(), cause);
+                }
+                (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
+                    connections.reply_hello(*client, (me, nodes), peers.members(), config, cause);
+                }
+                (Effect::Reply { client, reply }, _)
+                    if listing.is_some() || filter::may_tell_of_others(reply) =>
+                {
+                    let narrowed = security.filter_reply(reply, connections.user(*client), listing, engine);
+                    let reply = narrowed.as_ref().unwrap_or(reply);
+                    connections.reply_from_engine(*client, reply, effects, cause, port);
+                }
+                (Effect::Reply { client, reply }, _) => {
+                    connections.reply_from_engine(*client, reply, effects, cause, port);
+                }
+                (Effect::Send { to, message }, _)
+                    if storage.defer_message(*to, message, effects, hold, now) => {}
+                (Effect::Send { to, message }, _) => {
+                    let (promises, message) = (message.is_promise(), effects.message(message));
+                    let header = header.get_or_insert_with(|| engine.header());
+                    if promises && !hold.is_none() {
+                        storage.hold_message(hold, *to, &message);
+                    } else {
+                        peers.send(*to, header, &message, by);
+                    }
+                }
+                (Effect::OpenLink { link, address }, _) => peers.open_link(*link, *address, by),
+                (Effect::CloseLink { link }, _) => peers.close_link(*link, by),
+                (Effect::PeerFeatures { link, features }, _) => peers.set_features(*link, *features),
+                (Effect::WriteSegment(segment), _) => storage.add_segment(segment),
+                (Effect::CorruptBodyDropped, _) => storage.count_corrupt_body(),
+                (Effect::SaveNodes(conf), _) => {
+                    let saved = storage.store_nodes(conf, engine, now);
+                    cause.requester.into_iter().for_each(|slot| storage.await_nodes_sync(slot));
+                    if !conf.nodes.is_empty() {
+                        peers.update_members(conf);
+                    }
+                    (has_saved, unsaved) = (true, saved.err().or(unsaved));
+                }
+            }
+        }
+    }
+
+    /// The writer of the AOF has got further, or fails, or a rewrite goes on.
+    pub(super) fn disk_event(&mut self) {
+        if !self.storage.has_aof() {
+            return;
+        }
+        if let Some(is_failing) = self.storage.update_health() {
+            self.step(Input::Control(Control::DiskFailing(is_failing)));
+        }
+        if self.storage.take_rewrite_events(&self.engine, self.reactor.now()) {
+            self.turn_off_aof();
+        }
+        self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
+        self.release_held();
+    }
+
+    /// Sends the replies and messages whose records are safe.
+    pub(super) fn release_held(&mut self) {
+        if !self.connections.holds_output() && !self.storage.holds_messages() {
+            return;
+        }
+        self.storage.await_progress();
+        self.storage.release_messages(
+            &mut self.peers,
+            &self.engine,
+            Carrier::new(&self.reactor, &self.config),
+        );
+        self.connections.release_held(&self.storage);
+        self.flush_dirty();
+    }
+
+    /// Reports written segments to the engine, and lets it build new ones.
+    pub(super) fn write_segments(&mut self) {
+        let now = self.reactor.now();
+        for number in self.storage.take_segment_reports(&mut self.engine, &self.config, &mut self.slack, now)
+        {
+            self.step(Input::Spill(SpillInput::Written { number, result: None }));
+        }
+        self.storage.set_spill_limits(&mut self.engine, &self.config);
+        for (number, result) in self.storage.take_durable_segments(now) {
+            let is_unused = result.is_none();
+            self.step(Input::Spill(SpillInput::Written { number, result }));
+            if is_unused {
+                self.storage.discard_segment(number, &mut self.engine);
+            }
+        }
+        if self.engine.segments().next_work().is_some_and(|at| at <= now) {
+            self.step(Input::Spill(SpillInput::Work));
+            for number in self.storage.write_segments(&self.config, &self.reactor) {
+                self.step(Input::Spill(SpillInput::Written { number, result: None }));
+            }
+        }
+        if self.storage.update_throttle(&self.engine) {
+            self.connections.resume_held_clients();
+        }
+    }
+
+    /// Continues whatever has waited for spilled bodies.
+    pub(super) fn finish_reads(&mut self) {
+        let finished = self.storage.take_finished_reads(&mut self.engine);
+        // Links close first, so that what the engine says about a corrupt body is not lost with them.
+        let by = Carrier::new(&self.reactor, &self.config);
+        for link in self.storage.release_spilled_messages(&mut self.peers, &self.engine, by) {
+            self.step(Input::LinkDown { link });
+        }
+        for body in finished.iter().filter(|body| body.failure().is_some()) {
+            self.storage.count_failed_read(body, self.reactor.now());
+            self.step(Input::Spill(SpillInput::ReadFailed(body)));
+        }
+        if let Some(jobs) = self.connections.leases_to_renew() {
+            self.step(Input::Spill(SpillInput::RenewLeases(&jobs)));
+        }
+        if !finished.is_empty() {
+            self.connections.bodies_arrived();
+        }
+        for fetch in self.storage.take_complete_fetches() {
+            self.step(Input::Spill(SpillInput::Resume(Box::new(fetch))));
+        }
+    }
+
+    /// Loads a slice of the AOF. After the last one, the server begins its work.
+    pub(super) fn continue_loading(&mut self) -> Result<(), AofError> {
+        if !self.storage.load_slice(&mut self.engine, self.reactor.waker())? {
+            return Ok(());
+        }
+        let has_lost_records =
+            self.storage.finish_loading(&mut self.engine, &self.config, &mut self.reactor)?;
+        self.connections.set_time(self.reactor.now());
+        self.peers.listen(self.reactor.registry()).map_err(AofError::Io)?;
+        if self.config.appendonly {
+            self.step(Input::Control(Control::Persist(Persistence::On)));
+        }
+        // Not earlier: if the file cannot be written, the next start must queue everything again.
+        self.end_of_enqueue_once();
+        if has_lost_records {
+            self.step(Input::Control(Control::RecordsLost));
+        }
+        self.follow_barrier();
+        self.announce();
+        Ok(())
+    }
+
+    /// `aof-enqueue-jobs-once` turns itself off, in the file too.
+    fn end_of_enqueue_once(&mut self) {
+        if !self.config.aof_enqueue_jobs_once {
+            return;
+        }
+        self.config.aof_enqueue_jobs_once = false;
+        self.config_file.note_change(Setting::AofEnqueueJobsOnce);
+        if let Err(error) = self.config_file.keep_changes(&self.config) {
+            tracing::error!(error, "aof-enqueue-jobs-once could not be turned off in the configuration file");
+        }
+    }
+
+    /// Tells the engine if the wall clock was set. True if the AOF must be rewritten for that.
+    pub(super) fn follow_wall_clock(&mut self) -> bool {
+        let ahead = self.reactor.clock().wall_ahead();
+        let was_set = self.storage.follow_wall_clock(ahead);
+        if was_set {
+            self.step(Input::Control(Control::WallClock { ahead }));
+        }
+        was_set && self.storage.has_aof()
+    }
+
+    /// Tells the engine that nobody waits for these requests any more.
+    pub(super) fn cancel(&mut self, requests: Vec<ClientId>) {
+        requests.into_iter().for_each(|client| self.step(Input::ClientGone { client }));
+    }
+
+    pub(super) fn link_event(&mut self, slot: u32, event: &mio::event::Event) {
+        if self.peers.is_connecting(slot) {
+            let Some(link) = self.peers.finish_connecting(slot, self.reactor.registry()) else { return };
+            self.step(Input::LinkUp { link });
+        }
+        if self.peers.take_event(slot, event) {
+            self.serve_link(slot);
+        }
+    }
+
+    /// Hands what a link brings to the engine, until it is drained or has used its budget.
+    pub(super) fn serve_link(&mut self, slot: u32) {
+        let Some(mut reading) = self.peers.begin_reading(slot) else { return };
+        loop {
+            while let Some((via, frame)) =
+                self.peers.next_frame(&mut reading, Carrier::new(&self.reactor, &self.config))
+            {
+                let before = self.engine.effort();
+                let is_admitted =
+                    self.peers.admit_frame(slot, frame, Carrier::new(&self.reactor, &self.config));
+                let messages = if is_admitted { self.deliver_frame(slot, via, frame) } else { 0 };
+                self.peers.charge(&mut reading, messages + self.engine.effort().since(before));
+            }
+            if !self.peers.read_more(&mut reading, Carrier::new(&self.reactor, &self.config)) {
+                break;
+            }
+        }
+        if self.security.has_stale_users(&self.engine) {
+            self.adopt_users();
+        }
+        self.peers.end_reading(reading, Carrier::new(&self.reactor, &self.config));
+    }
+
+    /// Hands the messages of one frame to the engine. Returns what they count against the link's budget.
+    fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
+        let by = Carrier::new(&self.reactor, &self.config);
+        let Some((header, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, by) else {
+            return 0;
+        };
+        let (mut count, mut notices) = (0, self.peers.take_notice_buffer());
+        for message in messages {
+            match message {
+                Ok(Message::Notice { job, notice }) => {
+                    self.peers.count_message();
+                    notices.push((job, notice));
+                    if notices.len() >= NOTICES_AT_ONCE {
+                        self.deliver_notices(&header, &mut notices);
+                    }
+                }
+                Ok(message) => {
+                    self.deliver_notices(&header, &mut notices);
+                    self.peers.count_message();
+                    if matches!((via, &message), (Via::Own(_), Message::Pong { .. }))
+                        && !self.peers.take_pong(
+                            slot,
+                            &header,
+                            frame,
+                            Carrier::new(&self.reactor, &self.config),
+                        )
+                    {
+                        break;
+                    }
+                    if let Message::Policies { rows } = &message {
+                        count += rows.len() * CHANGE_COST;
+                    }
+                    if let Some((report, question)) = Report::requested_by(&message) {
+                        self.send_report(report, question, Input::Message { via, header: &header, message });
+                    } else {
+                        self.step(Input::Message { via, header: &header, message });
+                    }
+                }
+                Err(error) => self.peers.drop_frame(slot, error, Carrier::new(&self.reactor, &self.config)),
+            }
+            count += 1;
+            // What a node says on a link that the engine has just given up is not heard.
+            if !self.peers.has_link(slot) {
+                break;
+            }
+        }
+        self.deliver_notices(&header, &mut notices);
+        self.peers.return_notice_buffer(notices);
+        count
+    }
+
+    #[inline]
+    fn deliver_notices(&mut self, header: &Header, notices: &mut Vec<(JobId, Notice)>) {
+        if !notices.is_empty() {
+            self.step(Input::Notices { sender: &header.sender, notices });
+            notices.clear();
+        }
+    }
+
+    /// Closes links that have timed out, decides held ones, and tells the engine which have ended.
+    pub(super) fn watch_links(&mut self) {
+        self.peers.check_links(Carrier::new(&self.reactor, &self.config));
+        for slot in self.peers.take_held_links(self.reactor.now()) {
+            if let Some((via, frame)) =
+                self.peers.review_claim(slot, &self.engine, Carrier::new(&self.reactor, &self.config))
+            {
+                self.deliver_frame(slot, via, &frame);
+            }
+        }
+        // Those that end meanwhile wait for the next iteration.
+        for _ in 0..self.peers.lost_links() {
+            let Some(input) = self.peers.take_lost_link() else { return };
+            self.step(input);
+        }
+    }
+
+    /// Answers another node's request for a report. The engine decides whether the sender gets an answer, and on which link.
+    /// The report is sent ahead of the engine's empty page, which the sender then ignores.
+    #[cold]
+    fn send_report(&mut self, report: Report, question: u64, input: Input<'_>) {
+        self.effects.clear();
+        self.engine.step(self.reactor.now(), input, &mut self.effects);
+        let link = self.effects.iter().find_map(|effect| match effect {
+            Effect::Send { to, message }
+                if matches!(self.effects.message(message), Message::Piece { .. }) =>
+            {
+                Some(*to)
+            }
+            _ => None,
+        });
+        if let Some(to) = link {
+            let message = Report::message(&self.report(report), question);
+            self.peers.send(to, &self.engine.header(), &message, Carrier::new(&self.reactor, &self.config));
+        }
+        self.perform(None);
+    }
+}

@@ -1,0 +1,120 @@
+//! Appends the records of each step, and holds messages to other nodes until `hold.rs` allows them.
+//!
+//! A message that waits for a sync does not hold up those that only wait for the policy.
+
+use super::{Aof, OpenFile};
+use crate::aof::SyncPolicy;
+use crate::bus::internal::Message;
+use crate::engine::SendTo;
+use crate::engine::internal::{Effects, Engine};
+use crate::net::peers::{Carrier, Peers};
+use crate::net::storage::Storage;
+use crate::net::storage::hold::{Hold, Progress};
+
+/// A message to another node that waits for a record.
+#[derive(Debug)]
+pub(crate) struct HeldMessage {
+    hold: Hold,
+    to: SendTo,
+    message: Message<'static>,
+}
+
+impl Aof {
+    /// Keeps a message until the record at this position is where the operator wants it. Gossip and questions pass
+    /// it by: a slow disk delays confirmations to other nodes, and makes nobody look dead.
+    pub(in crate::net::storage) fn hold_back(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
+        let held = HeldMessage { hold, to, message: message.to_static() };
+        self.held_messages[usize::from(hold.needs_sync())].push_back(held);
+    }
+}
+
+impl OpenFile {
+    /// Hands over the records framed since the last call.
+    fn submit(&mut self) {
+        if self.journal.seq() > self.submitted {
+            self.submitted = self.journal.seq();
+            self.disk.write(self.journal.buffer());
+        }
+        let wanted = std::mem::take(&mut self.sync_wanted);
+        if wanted > self.disk.durable() && self.policy != SyncPolicy::Always {
+            self.disk.want_sync(wanted);
+        }
+    }
+
+    /// Writes and syncs everything and ends; whether all of it is on the disk. Waits for the disk.
+    pub(super) fn stop(self) -> bool {
+        let last = self.submitted;
+        let status = self.disk.stop();
+        if let Some(failure) = status.health.failure() {
+            tracing::error!(
+                call = failure.call,
+                reason = failure.reason,
+                "the append-only file could not be written to its end"
+            );
+        }
+        status.durable >= last
+    }
+
+    fn progress(&self) -> Progress {
+        Progress { policy: self.policy, written: self.disk.written(), durable: self.disk.durable() }
+    }
+}
+
+impl Storage {
+    /// Appends the records of a step. Returns what its replies and confirmations must wait for.
+    #[inline]
+    pub(in crate::net) fn append(&mut self, effects: &Effects) -> Hold {
+        let Some(file) = self.aof.file.as_mut() else { return Hold::NONE };
+        for (kind, payload) in effects.appended() {
+            file.journal.append(kind, payload);
+        }
+        let position = file.journal.seq();
+        let hold = Hold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
+        if hold.needs_sync() {
+            file.sync_wanted = position;
+        }
+        hold
+    }
+
+    /// Hands the records of this iteration to the writer.
+    pub(in crate::net) fn submit_records(&mut self) {
+        if let Some(file) = &mut self.aof.file {
+            file.submit();
+        }
+    }
+
+    /// Whether output with this hold may be sent.
+    pub(in crate::net) fn allows(&self, hold: Hold) -> bool {
+        self.aof.file.as_ref().is_none_or(|file| file.progress().allows(hold))
+    }
+
+    /// Keeps a message until its hold allows it.
+    pub(in crate::net) fn hold_message(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
+        self.aof.hold_back(hold, to, message);
+    }
+
+    pub(in crate::net) fn holds_messages(&self) -> bool {
+        self.aof.held_messages.iter().any(|held| !held.is_empty())
+    }
+
+    /// Asks the writer to wake the loop when it has got further. Call it before checking holds, or a wake-up could be missed.
+    pub(in crate::net) fn await_progress(&self) {
+        if let Some(file) = &self.aof.file {
+            file.disk.await_progress();
+        }
+    }
+
+    /// Sends the messages whose records are safe; in order, since positions only grow.
+    pub(in crate::net) fn release_messages(&mut self, peers: &mut Peers, engine: &Engine, by: Carrier<'_>) {
+        let header = engine.header();
+        let progress = self.aof.file.as_deref().map(OpenFile::progress);
+        let is_due = |first: &mut HeldMessage| progress.is_none_or(|progress| progress.allows(first.hold));
+        for held in &mut self.aof.held_messages {
+            while let Some(HeldMessage { to, message, .. }) = held.pop_front_if(is_due) {
+                if !engine.is_withdrawn(&message) {
+                    peers.send(to, &header, &message, by);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! Rewriting the file while everything goes on: in slices between the other duties of the loop.
+
+use std::time::{Duration, Instant};
+
+use super::{OpenFile, origin};
+use crate::admin::AofFacts;
+use crate::aof::{BaseFrames, Failure, HEADER_LEN};
+use crate::config::Configuration;
+use crate::disk::Event;
+use crate::engine::Walk;
+use crate::engine::internal::Engine;
+use crate::net::storage::Storage;
+use crate::types::{Millis, UnixMillis, size_text};
+
+/// How long one slice may take.
+const SLICE: Duration = Duration::from_micros(800);
+/// How much longer than a slice the loop does other things.
+const SHARE: u32 = 3;
+/// How many slots are visited between two looks at the clock.
+const SLOTS: usize = 64;
+/// Frames are handed over in pieces of this size.
+const PIECE: usize = 256 << 10;
+/// The walk waits while so much is handed over and not written.
+const MAX_BACKLOG: usize = 8 << 20;
+/// Pause if the log of the last rewrite cannot be switched to yet.
+const SWITCH_PAUSE: Millis = Millis(50);
+/// Pause after a rewrite that failed, and the longest.
+const FIRST_PAUSE: Millis = Millis(1000);
+const LONGEST_PAUSE: Millis = Millis(60_000);
+
+/// A file is rewritten when it is this many times as large as its live records, or by `auto-aof-rewrite-percentage` if more.
+const DEAD_PERCENTAGE: u64 = 300;
+/// How often an idle node looks whether a large file has become mostly dead.
+const IDLE_CHECK: Millis = Millis(1000);
+
+/// What is known about rewrites.
+#[derive(Debug)]
+pub(super) struct Rewrites {
+    next_number: u64,
+    running: Option<Rewrite>,
+    asked: bool,
+    base_size: u64,
+    last_took: Option<u64>,
+    last_failed: bool,
+    not_before: UnixMillis,
+    pause: Millis,
+    /// The size of the last base that this process wrote, and the accounted bytes of the jobs in it.
+    calibration: (u64, u64),
+    /// Files up to this size are not rewritten automatically.
+    min_size: u64,
+    checked_at: UnixMillis,
+}
+
+/// A rewrite under way.
+#[derive(Debug)]
+pub(crate) struct Rewrite {
+    log_salt: u64,
+    base_salt: u64,
+    /// Whether its files have the format in which records may refer to segments.
+    pub(super) allows_references: bool,
+    began: UnixMillis,
+    /// What the files took before.
+    size_before: u64,
+    /// The accounted bytes of the jobs at its start.
+    live_before: u64,
+    /// Nothing before the log is there to be switched to, and nothing when the walk is over.
+    walk: Option<(Walk, BaseFrames)>,
+    bytes: Vec<u8>,
+    next_slice: Instant,
+}
+
+impl Rewrites {
+    pub(super) fn new(next_number: u64, base_size: u64) -> Rewrites {
+        Rewrites {
+            next_number,
+            running: None,
+            asked: false,
+            base_size,
+            last_took: None,
+            last_failed: false,
+            not_before: UnixMillis(0),
+            pause: FIRST_PAUSE,
+            calibration: (1, 1),
+            min_size: 0,
+            checked_at: UnixMillis(0),
+        }
+    }
+
+    /// One is wanted, as soon as possible.
+    pub(super) fn ask(&mut self) {
+        self.asked = true;
+    }
+
+    pub(super) fn is_asked(&self) -> bool {
+        self.asked
+    }
+
+    /// When a rewrite of files of this size is to be considered again.
+    pub(super) fn next_try(&self, size: u64) -> Option<UnixMillis> {
+        match self.running {
+            Some(_) => None,
+            None if self.asked => Some(self.not_before),
+            None => (size > self.min_size).then(|| self.checked_at + IDLE_CHECK),
+        }
+    }
+
+    pub(super) fn is_pausing_after_failure(&self, now: UnixMillis) -> bool {
+        self.last_failed && self.running.is_none() && now < self.not_before
+    }
+
+    pub(super) fn base_size(&self) -> u64 {
+        self.base_size
+    }
+
+    pub(super) fn running(&self) -> Option<&Rewrite> {
+        self.running.as_ref()
+    }
+
+    pub(super) fn facts(&self, now: UnixMillis) -> AofFacts {
+        AofFacts {
+            rewrite_in_progress: self.running.is_some(),
+            rewrite_scheduled: self.asked,
+            last_rewrite_secs: self.last_took,
+            current_rewrite_secs: self.running.as_ref().map(|running| now.since(running.began).0 / 1000),
+            last_rewrite_failed: self.last_failed,
+            ..AofFacts::default()
+        }
+    }
+
+    /// Whether the file has grown enough since the last time, or is mostly dead. `live` is the accounted bytes of the jobs.
+    fn is_due(&self, size: u64, live: u64, percentage: u64) -> bool {
+        let exceeds = |base: u64, percent: u64| size.saturating_mul(100) / base.max(1) >= percent;
+        // Records can be larger than jobs in memory, as when bodies are shared. The last rewrite has shown by how much.
+        let (base, live_then) = self.calibration;
+        let scaled = u128::from(live) * u128::from(base) / u128::from(live_then.max(1));
+        let needed = u64::try_from(scaled).unwrap_or(u64::MAX).max(live);
+        size > self.min_size
+            && (exceeds(self.base_size, 100 + percentage)
+                || exceeds(needed, DEAD_PERCENTAGE.max(100 + percentage)))
+    }
+
+    fn failed(&mut self, now: UnixMillis) {
+        self.running = None;
+        self.last_failed = true;
+        self.not_before = now + self.pause;
+        self.pause = Millis((self.pause.0 * 2).min(LONGEST_PAUSE.0));
+    }
+}
+
+impl Rewrite {
+    /// When the walk goes on; `None` while it waits for the disk.
+    fn next_slice(&self) -> Option<Instant> {
+        self.walk.as_ref().map(|_| self.next_slice)
+    }
+}
+
+/// The accounted bytes of what a rewrite would store, and some more.
+fn live_bytes(engine: &Engine) -> u64 {
+    let used = engine.memory_use();
+    used.total() - used.shell - used.waiters
+}
+
+impl OpenFile {
+    /// Begins a rewrite if one is wanted or due, and possible.
+    fn consider_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
+        let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
+        let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
+        // The log grows with the spilled bodies and the base does not, so growth alone would start one rewrite after another.
+        let beside_segments = engine.segments().live_bytes().min(config.maxmemory.0.saturating_mul(2));
+        rewrites.min_size =
+            if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0.max(beside_segments) };
+        rewrites.checked_at = now;
+        // Until one that runs is finished the old files count too, and would ask for another one.
+        if rewrites.running.is_some() {
+            return;
+        }
+        if !rewrites.asked && rewrites.is_due(size, live, percentage) {
+            tracing::debug!(
+                size,
+                base = rewrites.base_size,
+                "the append-only file has grown enough to be rewritten"
+            );
+            rewrites.asked = true;
+        }
+        if !rewrites.asked || now < rewrites.not_before {
+            return;
+        }
+        if self.disk.is_switching() {
+            rewrites.not_before = now + SWITCH_PAUSE;
+            return;
+        }
+        let (Ok(log), Ok(base)) = (origin(node, now), origin(node, now)) else {
+            return rewrites.failed(now);
+        };
+        let number = rewrites.next_number;
+        rewrites.asked = false;
+        // Without segments the files return to the format that earlier releases read.
+        let allows_references = engine.segments().exist();
+        self.allows_references &= allows_references;
+        self.disk.allow_references(allows_references);
+        rewrites.running = Some(Rewrite {
+            allows_references,
+            log_salt: log.salt,
+            base_salt: base.salt,
+            began: now,
+            size_before: size,
+            live_before: live,
+            walk: None,
+            bytes: Vec::new(),
+            next_slice: Instant::now(),
+        });
+        let incremental = config.aof_rewrite_incremental_fsync && !config.no_appendfsync_on_rewrite;
+        self.disk.begin_rewrite(number, log, base, incremental);
+        tracing::debug!(number, "rewriting the append-only file");
+    }
+
+    /// The new log is there: records go to it from here on, and the walk begins.
+    fn switch(&mut self, log: crate::aof::LogFile<<crate::disk::OsFiles as crate::aof::FileLayer>::File>) {
+        let Some(running) = &mut self.rewrites.running else { return };
+        self.rewrites.next_number = log.number + 1;
+        self.earlier_bytes += self.journal.log_size();
+        self.submitted = self.journal.seq();
+        self.disk.write(self.journal.buffer());
+        self.disk.switch(log);
+        self.journal.switch(running.log_salt, HEADER_LEN as u64);
+        self.allows_references = running.allows_references;
+        running.walk = Some((Walk::Start, BaseFrames::new(running.base_salt)));
+    }
+
+    fn finished(&mut self, size: u64, live: u64, now: UnixMillis) {
+        let Some(running) = self.rewrites.running.take() else { return };
+        let took = now.since(running.began);
+        self.earlier_bytes = size;
+        (self.awaits_base, self.keeps_segments) = (false, false);
+        let rewrites = &mut self.rewrites;
+        rewrites.base_size = size + self.journal.log_size();
+        rewrites.calibration = (size, live.max(running.live_before));
+        rewrites.last_took = Some(took.0 / 1000);
+        rewrites.last_failed = false;
+        rewrites.pause = FIRST_PAUSE;
+        tracing::info!(
+            "append-only file rewritten: {} to {} in {:.1} s",
+            size_text(running.size_before),
+            size_text(rewrites.base_size),
+            took.0 as f64 / 1000.0
+        );
+    }
+
+    fn rewrite_failed(&mut self, failure: &Failure, now: UnixMillis) {
+        tracing::error!(call = failure.call, reason = failure.reason, "Background AOF rewrite failed");
+        self.rewrites.failed(now);
+        if !self.has_all_releases() || self.failure.is_some() {
+            self.rewrites.ask();
+        }
+    }
+}
+
+impl Storage {
+    /// Takes what the helper thread reports. True if a file that was to be written once is finished, and must be turned off.
+    pub(in crate::net) fn take_rewrite_events(&mut self, engine: &Engine, now: UnixMillis) -> bool {
+        let Some(file) = &mut self.aof.file else { return false };
+        for event in file.disk.events() {
+            match event {
+                Event::Begun(log) => file.switch(log),
+                Event::Finished(finished) => {
+                    file.finished(finished.size, live_bytes(engine), now);
+                    if file.once {
+                        return true;
+                    }
+                }
+                Event::Failed(failure) => file.rewrite_failed(&failure, now),
+            }
+        }
+        false
+    }
+
+    /// Begins a rewrite if one is due; asked from time to time, and when one is wanted.
+    pub(in crate::net) fn consider_rewrite(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) {
+        if let Some(file) = &mut self.aof.file {
+            file.consider_rewrite(config, engine, now);
+        }
+    }
+
+    /// BGREWRITEAOF: whether one could be asked for.
+    pub(in crate::net) fn ask_for_rewrite(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        now: UnixMillis,
+    ) -> Result<(), &'static [u8]> {
+        let Some(file) = &mut self.aof.file else { return Ok(()) };
+        if file.rewrites.running.is_some() {
+            return Err(b"ERR Background append only file rewriting already in progress");
+        }
+        file.rewrites.ask();
+        file.rewrites.not_before = UnixMillis(0);
+        self.consider_rewrite(engine, config, now);
+        Ok(())
+    }
+
+    /// Goes on with the walk for a while, if it is its turn.
+    pub(in crate::net) fn continue_rewrite(&mut self, engine: &Engine) {
+        let Some(file) = &mut self.aof.file else { return };
+        let Some(running) = &mut file.rewrites.running else { return };
+        let begin = Instant::now();
+        if running.walk.is_none() || begin < running.next_slice || file.disk.base_backlog() > MAX_BACKLOG {
+            return;
+        }
+        let (mut walk, mut frames) = running.walk.take().expect("it was just there");
+        while walk != Walk::Done && begin.elapsed() < SLICE {
+            let bytes = &mut running.bytes;
+            walk = engine.walk(walk, SLOTS, |record| frames.add(record, bytes));
+            if bytes.len() >= PIECE {
+                file.disk.write_base(std::mem::take(bytes));
+            }
+        }
+        running.next_slice = begin + begin.elapsed() * (SHARE + 1);
+        if walk == Walk::Done {
+            frames.end(&mut running.bytes);
+            file.disk.write_base(std::mem::take(&mut running.bytes));
+            file.disk.finish_rewrite();
+        } else {
+            running.walk = Some((walk, frames));
+        }
+    }
+
+    /// How long the loop may sleep before the walk goes on.
+    pub(in crate::net) fn time_to_rewrite(&self) -> Option<Duration> {
+        let file = self.aof.file.as_ref()?;
+        let next = file.rewrites.running()?.next_slice()?;
+        // The helper wakes the loop when it has written something.
+        let waits = file.disk.base_backlog() > MAX_BACKLOG;
+        (!waits).then(|| next.saturating_duration_since(Instant::now()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_due_when_mostly_dead_and_not_again_when_its_records_are_just_large() {
+        let mut rewrites = Rewrites::new(1, 1000);
+        assert_eq!([400, 300].map(|live| rewrites.is_due(1000, live, 100)), [false, true]);
+        assert!(!rewrites.is_due(1000, 300, 900));
+        rewrites.calibration = (1000, 30);
+        assert_eq!([30, 11, 9].map(|live| rewrites.is_due(1000, live, 100)), [false, false, true]);
+    }
+}

@@ -1,0 +1,118 @@
+//! Reading spilled bodies for replies, messages and the engine.
+//!
+//! What the page cache has is read on the spot. The rest goes to the threads, and only the connection that needs it waits.
+//! A reply cannot be taken back, so a connection whose body cannot be read is closed.
+
+use std::collections::BTreeMap;
+
+use crate::engine::internal::{Effect, Effects, Engine, Fetch};
+use crate::net::log_limit::Said;
+use crate::net::storage::Storage;
+use crate::types::{PendingBody, ReadFailure, SpillFacts, UnixMillis};
+
+/// Repair rests while the threads have so much to read.
+const BEHIND_BYTES: usize = 2 << 20;
+/// Fetches beyond this number are dropped, as if the request had been lost.
+const MOST_FETCHES: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(crate) struct Reads {
+    /// How many reads of each segment the threads have.
+    pending: BTreeMap<u32, u64>,
+    pending_bytes: usize,
+    fetches: Vec<Fetch>,
+    /// Some fetch may be complete.
+    has_news: bool,
+    total: u64,
+    cached: u64,
+    errors: u64,
+    corrupt: u64,
+}
+
+impl Reads {
+    pub(super) fn needs(&self, segment: u32) -> bool {
+        self.pending.contains_key(&segment)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.has_news.then_some(UnixMillis(0))
+    }
+
+    pub(super) fn add_facts(&self, facts: &mut SpillFacts) {
+        (facts.reads, facts.cached_reads, facts.pending_reads) =
+            (self.total, self.cached, self.pending.values().sum());
+        (facts.read_errors, facts.corrupt_bodies) = (self.errors, self.corrupt);
+    }
+}
+
+impl Storage {
+    /// Begins the reads of a step, before its effects are performed.
+    #[inline(never)]
+    pub(in crate::net) fn begin_reads(&mut self, effects: &mut Effects) {
+        let (disk, reads) = (
+            self.spill.disk.as_ref().expect("the threads start with the first segment"),
+            &mut self.spill.reads,
+        );
+        let mut fetches = effects.take_fetches();
+        fetches.truncate(MOST_FETCHES - reads.fetches.len());
+        let mut begin = |bodies: &[PendingBody], is_urgent: bool| {
+            let mut waiting = Vec::new();
+            for body in bodies.iter().filter(|body| !body.is_complete()) {
+                reads.total += 1;
+                if disk.read_cached(body) {
+                    reads.cached += 1;
+                    continue;
+                }
+                *reads.pending.entry(body.at().segment).or_default() += 1;
+                reads.pending_bytes += body.wanted();
+                waiting.push(body.clone());
+            }
+            if !waiting.is_empty() {
+                disk.read(waiting, is_urgent);
+            }
+        };
+        begin(effects.pending_bodies(), effects.iter().any(|effect| matches!(effect, Effect::Reply { .. })));
+        fetches.iter().for_each(|fetch| begin(&fetch.bodies, false));
+        reads.has_news |= !fetches.is_empty();
+        reads.fetches.append(&mut fetches);
+    }
+
+    /// The reads that the threads have finished, whether they have succeeded or not.
+    pub(in crate::net) fn take_finished_reads(&mut self, engine: &mut Engine) -> Vec<PendingBody> {
+        let finished = self.spill.disk.as_ref().map(|disk| disk.finished_reads()).unwrap_or_default();
+        let reads = &mut self.spill.reads;
+        for body in &finished {
+            reads.pending_bytes -= body.wanted();
+            let count = reads.pending.get_mut(&body.at().segment).expect("every read is counted");
+            *count -= 1;
+            if *count == 0 {
+                reads.pending.remove(&body.at().segment);
+            }
+        }
+        engine.segments_mut().set_reads_behind(reads.pending_bytes > BEHIND_BYTES);
+        reads.has_news |= !finished.is_empty();
+        finished
+    }
+
+    pub(in crate::net) fn count_failed_read(&mut self, body: &PendingBody, now: UnixMillis) {
+        if body.failure() == Some(ReadFailure::Unreadable) {
+            self.spill.reads.errors += 1;
+            if let Some(unsaid) = self.spill.log.due(Said::Unreadable, now) {
+                tracing::error!(job = %body.job(), segment = body.at().segment, unsaid, "a spilled body cannot be read");
+            }
+        }
+    }
+
+    pub(in crate::net) fn count_corrupt_body(&mut self) {
+        self.spill.reads.corrupt += 1;
+    }
+
+    /// The engine's fetches whose bodies have all been read.
+    pub(in crate::net) fn take_complete_fetches(&mut self) -> Vec<Fetch> {
+        if !std::mem::take(&mut self.spill.reads.has_news) {
+            return Vec::new();
+        }
+        let is_complete = |fetch: &mut Fetch| fetch.bodies.iter().rev().all(PendingBody::is_complete);
+        self.spill.reads.fetches.extract_if(.., is_complete).collect()
+    }
+}

@@ -1,0 +1,73 @@
+//! Deleting the segments that nothing refers to, once the records that say so are durable.
+
+use crate::aof::Seq;
+use crate::disk::Order;
+use crate::engine::internal::Engine;
+use crate::net::storage::Storage;
+use crate::types::{Millis, UnixMillis};
+
+/// The pause after segments could not be freed, as during a backup.
+const RETRY_PAUSE: Millis = Millis(1000);
+
+#[derive(Debug, Default)]
+pub(super) struct Reclaim {
+    /// Segments that were unused when the log had this length.
+    unused: Option<(Vec<u32>, Seq)>,
+    /// How many the thread is freeing.
+    ordered: usize,
+    retry_at: Option<UnixMillis>,
+}
+
+impl Reclaim {
+    /// Positions count anew in another file.
+    pub(super) fn forget_positions(&mut self) {
+        self.unused = None;
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.retry_at
+    }
+}
+
+impl Storage {
+    pub(in crate::net) fn reclaim_segments(&mut self, engine: &Engine, now: UnixMillis) {
+        let reclaim = &mut self.spill.reclaim;
+        reclaim.retry_at.take_if(|at| *at <= now);
+        if reclaim.ordered > 0 || reclaim.retry_at.is_some() || engine.segments().unused().next().is_none() {
+            return;
+        }
+        let Some(file) = self.aof.file.as_mut().filter(|file| file.has_all_releases()) else { return };
+        let is_idle = |number: &u32| !self.spill.reads.needs(*number);
+        let order = if file.is_out_of_space() {
+            // The log needs room before it can record that these jobs are over.
+            Order::Empty(engine.segments().finished().filter(is_idle).collect())
+        } else {
+            let (numbers, position) =
+                reclaim.unused.get_or_insert_with(|| (engine.segments().unused().collect(), file.position()));
+            if !file.await_durable(*position) {
+                return;
+            }
+            let order = Order::Delete(numbers.iter().copied().filter(is_idle).collect());
+            reclaim.unused = None;
+            order
+        };
+        if let (Order::Delete(numbers) | Order::Empty(numbers), Some(disk)) = (&order, &self.spill.disk)
+            && !numbers.is_empty()
+        {
+            reclaim.ordered = numbers.len();
+            disk.order(order);
+        }
+    }
+
+    pub(super) fn segments_freed(
+        &mut self,
+        sizes: &[(u32, Option<u64>)],
+        engine: &mut Engine,
+        now: UnixMillis,
+    ) {
+        sizes.iter().for_each(|(number, size)| engine.segments_mut().set_size(*number, *size));
+        if sizes.len() < std::mem::take(&mut self.spill.reclaim.ordered) {
+            self.spill.reclaim.retry_at = Some(now + RETRY_PAUSE);
+        }
+    }
+}

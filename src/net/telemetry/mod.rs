@@ -1,0 +1,210 @@
+//! What the server records for operators: counters, the slow log, latency samples, INFO and the log.
+
+mod info;
+mod logging;
+mod loop_cpu;
+pub(super) mod notify;
+
+use std::time::{Duration, Instant};
+
+use crate::admin::{CommandStats, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
+use crate::command::Flags;
+use crate::command::internal::{COMMANDS, CommandSpec};
+use crate::config::Configuration;
+use crate::resp::Value;
+use crate::types::{Args, Millis, UnixMillis};
+use loop_cpu::LoopCpu;
+
+pub(in crate::net) use info::OwnerStats;
+pub(in crate::net) use logging::LogFile;
+
+/// The owner of the statistics and of the log.
+pub(crate) struct Telemetry {
+    stats: CommandStats,
+    traffic: Traffic,
+    slowlog: Slowlog,
+    latency: Latency,
+    turns: Histogram,
+    loop_cpu: LoopCpu,
+    log: LogFile,
+    run_id: String,
+    started: UnixMillis,
+    used_memory_peak: u64,
+    next_memory_report: UnixMillis,
+    /// Whether each command must be timed: the thresholds are so low that a short command may be slow.
+    time_all: bool,
+    sample: u32,
+}
+
+/// Whether a command is timed.
+pub(crate) enum Timing {
+    /// No: it is short, and the next of its kind will be.
+    Untimed,
+    /// Yes, and it stands for [`SAMPLE_PERIOD`] runs in the statistics.
+    Sample(Instant),
+    /// Yes, since it may be slow.
+    Each(Instant),
+}
+
+/// Reading the clock twice takes 47 ns, a seventh of an operation of the cycle at 64 in a pipeline. A short command cannot be slow enough for the
+/// usual thresholds, so one run in this many is timed and counted for all.
+const SAMPLE_PERIOD: u32 = 16;
+/// Thresholds below this, in microseconds, ask for every command to be timed.
+const SHORT_COMMAND_US: u64 = 1000;
+/// How often memory in use is sampled.
+const MEMORY_REPORT: Millis = Millis(100);
+/// A short command with more arguments than this is not short.
+const SHORT_COMMAND_ARGS: usize = 16;
+
+impl Telemetry {
+    pub(in crate::net) fn new(
+        config: &Configuration,
+        now: UnixMillis,
+        log: LogFile,
+        run_id: String,
+    ) -> Telemetry {
+        let mut telemetry = Telemetry {
+            stats: CommandStats::new(COMMANDS.len()),
+            traffic: Traffic::new(now),
+            slowlog: Slowlog::new(slowlog_threshold(config), config.slowlog_max_len as usize),
+            latency: Latency::new(config.latency_monitor_threshold.0),
+            turns: Histogram::new(),
+            loop_cpu: LoopCpu::default(),
+            log,
+            run_id,
+            started: now,
+            used_memory_peak: 0,
+            next_memory_report: now,
+            time_all: false,
+            sample: 0,
+        };
+        telemetry.configure(config);
+        telemetry
+    }
+
+    /// Takes over the thresholds.
+    pub(in crate::net) fn configure(&mut self, config: &Configuration) {
+        self.slowlog.set_threshold(slowlog_threshold(config));
+        self.slowlog.set_max_len(config.slowlog_max_len as usize);
+        self.latency.set_threshold(config.latency_monitor_threshold.0);
+        self.time_all = self.slowlog.is_slow(SHORT_COMMAND_US) || config.latency_monitor_threshold.0 > 0;
+    }
+
+    /// A command with so many arguments begins.
+    pub(in crate::net) fn begin(&mut self, spec: &CommandSpec, args: usize) -> Timing {
+        self.traffic.count_command();
+        self.stats.count(usize::from(spec.index));
+        let short = spec.flags.has(Flags::FAST) && args <= SHORT_COMMAND_ARGS && !self.time_all;
+        if !short {
+            return Timing::Each(Instant::now());
+        }
+        self.sample += 1;
+        if self.sample < SAMPLE_PERIOD {
+            return Timing::Untimed;
+        }
+        self.sample = 0;
+        Timing::Sample(Instant::now())
+    }
+
+    /// What the slow log would keep of a command; taken before it runs, since it may take its arguments over.
+    pub(in crate::net) fn keep_args(&self, spec: &CommandSpec, args: &Args<'_>) -> KeptArgs {
+        KeptArgs::of(spec.name, args.iter())
+    }
+
+    /// A short command ended that was timed for the statistics only.
+    pub(in crate::net) fn sampled(&mut self, spec: &CommandSpec, took: Duration) {
+        self.stats.add_time(usize::from(spec.index), took.as_nanos() as u64 * u64::from(SAMPLE_PERIOD));
+    }
+
+    /// A timed command ended.
+    pub(in crate::net) fn ended(
+        &mut self,
+        spec: &CommandSpec,
+        took: Duration,
+        args: KeptArgs,
+        now: UnixMillis,
+    ) {
+        let nanos = took.as_nanos() as u64;
+        self.stats.add_time(usize::from(spec.index), nanos);
+        let micros = nanos / 1000;
+        if self.slowlog.is_slow(micros) {
+            self.slowlog.record(now, micros, args);
+        }
+        let event =
+            if spec.flags.has(Flags::FAST) { LatencyEvent::FastCommand } else { LatencyEvent::Command };
+        self.latency.record(event, now.secs(), micros / 1000);
+    }
+
+    /// The engine's timers ran.
+    pub(in crate::net) fn timers_ran(&mut self, now: UnixMillis, took: Duration) {
+        self.latency.record(LatencyEvent::JobsProcessing, now.secs(), took.as_millis() as u64);
+    }
+
+    /// A turn of the loop ended.
+    pub(in crate::net) fn turn_ended(&mut self, took: Duration) {
+        self.turns.record(took.as_micros() as u64);
+        self.loop_cpu.iteration_ended();
+    }
+
+    /// So many bytes were in use at some moment.
+    pub(in crate::net) fn saw_memory(&mut self, bytes: u64) {
+        self.used_memory_peak = self.used_memory_peak.max(bytes);
+    }
+
+    /// CONFIG RESETSTAT.
+    pub(in crate::net) fn reset_stats(&mut self) {
+        self.stats.reset();
+        self.traffic.reset();
+        self.turns.reset();
+    }
+
+    /// The counters of connections, commands and bytes.
+    #[inline]
+    pub(in crate::net) fn traffic(&mut self) -> &mut Traffic {
+        &mut self.traffic
+    }
+
+    pub(in crate::net) fn commands_run(&self) -> u64 {
+        self.traffic.commands()
+    }
+
+    pub(in crate::net) fn started(&self) -> UnixMillis {
+        self.started
+    }
+
+    pub(in crate::net) fn log(&self) -> &LogFile {
+        &self.log
+    }
+
+    /// True once in [`MEMORY_REPORT`].
+    pub(in crate::net) fn is_memory_report_due(&mut self, now: UnixMillis) -> bool {
+        let is_due = now >= self.next_memory_report;
+        if is_due {
+            self.next_memory_report = now + MEMORY_REPORT;
+        }
+        is_due
+    }
+
+    pub(in crate::net) fn slowlog_command(&mut self, args: &Args<'_>) -> Value {
+        self.slowlog.answer(args)
+    }
+
+    pub(in crate::net) fn latency_command(&mut self, args: &Args<'_>, now: UnixMillis) -> Value {
+        self.latency.answer(args, now)
+    }
+
+    /// DEBUG LOOP-HISTOGRAM.
+    pub(in crate::net) fn loop_histogram(&self) -> Value {
+        self.turns.render()
+    }
+
+    /// DEBUG LOOP-CPU.
+    pub(in crate::net) fn take_loop_cpu(&mut self) -> Value {
+        Value::Int(self.loop_cpu.take_longest().as_micros() as i64)
+    }
+}
+
+/// The threshold of the slow log in microseconds, negative for none.
+fn slowlog_threshold(config: &Configuration) -> i64 {
+    config.slowlog_log_slower_than.0.map_or(-1, |micros| i64::try_from(micros).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,95 @@
+//! Tells systemd, or what else has set `NOTIFY_SOCKET`, how the server stands: the protocol of sd_notify(3).
+//!
+//! One datagram per message, to the socket that the variable names. Without the variable nothing happens. It is read each
+//! time and stays set, so that a server that starts itself again finds it, too.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+use crate::config::Configuration;
+
+/// What the service manager may be told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::net) enum State {
+    /// The append-only file is being read; requests are refused meanwhile.
+    Loading,
+    /// Requests are served.
+    Ready,
+    /// The server is about to end.
+    Stopping,
+}
+
+impl State {
+    const fn message(self) -> &'static str {
+        match self {
+            State::Loading => "STATUS=Loading the append-only file",
+            State::Ready => "READY=1\nSTATUS=Accepting connections",
+            State::Stopping => "STOPPING=1\nSTATUS=Shutting down",
+        }
+    }
+}
+
+/// Logs where the server can be reached, and tells the service manager that it is ready.
+pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
+    tracing::info!("Server started, Disque version {}", env!("CARGO_PKG_VERSION"));
+    if let Some(port) = config.bus_port() {
+        tracing::info!("Other nodes reach this one on port {port}");
+    }
+    if config.port != 0 {
+        tracing::info!("The server is now ready to accept connections on port {}", config.port);
+    }
+    if config.tls_port != 0 {
+        tracing::info!("Encrypted connections are accepted on port {}", config.tls_port);
+    }
+    if config.client_port() != 0 && config.refuses_other_machines() && has_open_user {
+        tracing::info!(
+            "Clients of other machines are refused until there is a password or an address to listen on: set requirepass, \
+             bind, or protected-mode no"
+        );
+    }
+    if config.http_port != 0 {
+        tracing::info!("HTTP is served on port {}", config.http_port);
+    }
+    if let Some(path) = &config.unixsocket {
+        tracing::info!("The server is now ready to accept connections at {}", path.display());
+    }
+    tell(State::Ready);
+}
+
+/// Says how the server stands to whoever asked by `NOTIFY_SOCKET`. A manager that cannot be told is worth a line in
+/// the log and nothing more: it will notice by itself.
+pub(in crate::net) fn tell(state: State) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
+    if let Err(error) = send(&socket, state.message()) {
+        tracing::warn!(%error, socket = %socket.display(), "cannot tell the service manager");
+    }
+}
+
+/// Sends without waiting: a manager whose queue is full must not stop the event loop.
+fn send(socket: &OsStr, message: &str) -> io::Result<()> {
+    let datagram = UnixDatagram::unbound()?;
+    datagram.set_nonblocking(true)?;
+    datagram.send_to_addr(message.as_bytes(), &address(socket)?)?;
+    Ok(())
+}
+
+/// A path, or, after an `@`, a name that is in no directory.
+fn address(socket: &OsStr) -> io::Result<SocketAddr> {
+    match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => abstract_address(name),
+        None => SocketAddr::from_pathname(socket),
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
+    use std::os::linux::net::SocketAddrExt as _;
+    SocketAddr::from_abstract_name(name)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn abstract_address(_: &[u8]) -> io::Result<SocketAddr> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux has sockets whose name begins with @"))
+}
