@@ -136,9 +136,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
-
     server.start().map_err(ServeError::Secret)?;
-
     run_loop(server, &start_dir)
 }
 
@@ -198,7 +196,6 @@ fn assemble(
     let poll = setup("cannot create the event loop", Poll::new())?;
     // The system has room for one, so all other threads share it.
     let waker = setup("cannot create the event loop", Waker::new(poll.registry(), tokens::waker()))?;
-
     let signals = setup("cannot handle signals", Signals::install(poll.registry()))?;
     let reactor = Reactor::new(poll, waker, signals);
     let (now, waker) = (reactor.now(), reactor.waker());

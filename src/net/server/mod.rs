@@ -75,7 +75,7 @@ pub(in crate::net) struct Parts {
 impl Server {
     pub(in crate::net) fn new(parts: Parts) -> io::Result<Server> {
         let Parts {
-            reactor,
+            mut reactor,
             mut engine,
             config,
             config_file,
@@ -86,6 +86,8 @@ impl Server {
             telemetry,
             http,
         } = parts;
+        // Opening the files may have taken long.
+        reactor.tick();
         if !storage.is_loading() {
             peers.listen(reactor.registry())?;
         }
