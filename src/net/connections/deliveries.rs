@@ -13,7 +13,6 @@ use crate::engine::{HandedJob, JobRow};
 type GiveBack = dyn Fn(Vec<HandedJob>) + Send + Sync;
 
 /// The jobs return to their queues when this is dropped unconfirmed, unless they have been delivered again since.
-
 pub(crate) struct Deliveries {
     jobs: Mutex<Vec<HandedJob>>,
     give_back: Arc<GiveBack>,
