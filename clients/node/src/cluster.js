@@ -7,7 +7,7 @@ const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 const { Gateways } = require('./gateways.js');
 const { addresses } = require('./nodes.js');
 const { given } = require('./options.js');
-const { Pool } = require('./pool.js');
+const { isUnavailable, Pool } = require('./pool.js');
 const { RawCommands } = require('./raw-commands.js');
 const { Semaphore, abortable, sleep } = require('./timing.js');
 const { validateTls } = require('./tls.js');
@@ -25,6 +25,8 @@ const { validateTls } = require('./tls.js');
 
 /** How often a command is sent at most. */
 const ATTEMPTS = 3;
+/** How many connections to a load balancer may lead to a node that is leaving before the client gives up on it. */
+const BALANCED_ATTEMPTS = 10;
 /** For this long, a node that failed is tried after all others. */
 const PENALTY = 60_000;
 /** Connections to a node other than the current one are closed after this time without use. */
@@ -163,11 +165,11 @@ class Cluster {
         try {
           return { reply: await pool.ask(words, options), node: pool.address };
         } catch (error) {
-          const isUnavailable = error instanceof Refused && ['LEAVING', 'LOADING'].includes(error.code);
-          if (!isUnavailable && !(error instanceof ConnectionFailed)) throw error;
+          if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) throw error;
           this.#suspect(pool);
           const wasSent = error instanceof ConnectionFailed && error.sent;
-          if (attempt < ATTEMPTS && (repeatable || !wasSent)) continue;
+          const attempts = pool.isBalanced && isUnavailable(error) ? BALANCED_ATTEMPTS : ATTEMPTS;
+          if (attempt < attempts && (repeatable || !wasSent)) continue;
           throw error instanceof ConnectionFailed ? publicError(error, pool.address, String(words[0])) : error;
         }
       }
@@ -279,12 +281,16 @@ class Cluster {
     return new Pool(node, this.#settings, (ticking) => this.#maintain(ticking));
   }
 
+  /** @param {Address} address */
+  #isMember(address) {
+    return this.#members.some((member) => nameOf(member) === nameOf(address));
+  }
+
   /** Like `#connect`, but a member may also be reached through a seed. Only the pool's control lane is then sure to be at it. @param {Address} node */
   #reach(node) {
     const name = nameOf(node);
-    const isMember = (/** @type {Address} */ address) => this.#members.some((member) => nameOf(member) === nameOf(address));
-    const seeds = this.#seeds.filter((seed) => !isMember(seed) && (this.isProxied || !this.#hasFailed(seed)));
-    if (seeds.length === 0 || !isMember(node)) return this.#connect(node);
+    const seeds = this.#seeds.filter((seed) => !this.#isMember(seed) && (this.isProxied || !this.#hasFailed(seed)));
+    if (seeds.length === 0 || !this.#isMember(node)) return this.#connect(node);
     const reaching = this.#reaching.get(name) ?? this.#connectAnyWay(node, seeds).finally(() => this.#reaching.delete(name));
     this.#reaching.set(name, reaching);
     return reaching;
@@ -376,7 +382,7 @@ class Cluster {
       const open = this.#pools.get(nameOf(node));
       try {
         const pool = await this.#connect(node);
-        const { priority, isBest } = this.#learn(pool.address, await (pool === open ? pool.ask(['HELLO']) : pool.greeting));
+        const { priority, isBest } = await this.#assess(pool, await (pool === open ? pool.ask(['HELLO']) : pool.greeting));
         if (isBest) return pool;
         if (!fallback || priority < fallback.priority) fallback = { pool, priority };
       } catch (error) {
@@ -386,6 +392,25 @@ class Cluster {
       }
     }
     return fallback?.pool;
+  }
+
+  /**
+   * Like `#learn`. An address that no node announces may be a load balancer, so it is asked again for a better node.
+   *
+   * @param {Pool} pool
+   * @param {any} reply
+   */
+  async #assess(pool, reply) {
+    let standing = this.#learn(pool.address, reply);
+    for (let attempt = 1; attempt < BALANCED_ATTEMPTS && !standing.isBest && !this.#isMember(pool.address); attempt++) {
+      try {
+        const other = await pool.reconnect();
+        if (other) standing = this.#learn(pool.address, other);
+      } catch {
+        break;
+      }
+    }
+    return standing;
   }
 
   /**

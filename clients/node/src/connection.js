@@ -58,6 +58,8 @@ class Connection {
   failure;
   /** @type {Promise<any>} The reply to the HELLO of the handshake. */
   greeting;
+  /** @type {string | undefined} The node that answered it. Connections to a load balancer can lead to different ones. */
+  nodeId;
 
   #client;
   #isReady = false;
@@ -97,6 +99,7 @@ class Connection {
       });
       const reply = await this.#track(hello, timeout);
       this.#isReady = true;
+      if (Array.isArray(reply)) this.nodeId = String(reply[1]);
       return reply;
     } catch (error) {
       this.close(describe(error));

@@ -11,6 +11,7 @@
 'use strict';
 
 const { Connection, ConnectionFailed } = require('./connection.js');
+const { Refused } = require('./errors.js');
 const { abortable } = require('./timing.js');
 
 /** @typedef {'control' | 'pipeline' | 'poll' | 'blocking' | 'raw'} Lane */
@@ -23,15 +24,22 @@ const HEARTBEAT = 1000;
 /** Additional connections of a lane are closed after this time without use. */
 const IDLE = 30_000;
 
+/** Whether a node has refused a command because it is leaving or loading. @param {unknown} error */
+const isUnavailable = (error) => error instanceof Refused && ['LEAVING', 'LOADING'].includes(error.code);
+
 class Pool {
   /** Milliseconds since the last command ended. */
   idle = 0;
+  /** Whether the address is known to lead to several nodes. */
+  isBalanced = false;
 
   #address;
   #settings;
   #control;
   /** @type {Map<Lane, Connection[]>} */
   #lanes = new Map();
+  /** @type {Set<Connection>} They get no commands, and are closed once they have no load. */
+  #unused = new Set();
   #timer;
   #onTick;
 
@@ -78,14 +86,37 @@ class Pool {
       return await (lane === 'blocking' ? abortable(reply, signal) : reply);
     } catch (error) {
       if (lane === 'blocking' && signal?.aborted) connection.close();
+      else if (isUnavailable(error)) this.#avoid(connection.nodeId);
       // The node may be gone, and a fresh handshake finds out.
       else if (error instanceof ConnectionFailed && !error.timedOut && this.#all().every(({ load }) => load === 0)) this.close();
       throw error;
     }
   }
 
+  /** Replaces the control connection if a new one leads to another node. Resolves to that node's reply to HELLO. */
+  async reconnect() {
+    const connection = new Connection(this.#address, this.#settings);
+    this.#unused.add(connection);
+    const reply = await connection.greeting;
+    const old = this.#control;
+    if (old.failure || connection.nodeId === old.nodeId) return undefined;
+    this.#unused.add(old).delete(connection);
+    this.#control = connection;
+    this.#avoid(old.nodeId);
+    return reply;
+  }
+
+  /** Takes the connections to a node out of the lanes. A load balancer may give new ones to another. @param {string} [nodeId] */
+  #avoid(nodeId) {
+    this.isBalanced ||= nodeId !== this.#control.nodeId;
+    for (const [lane, connections] of this.#lanes) {
+      for (const connection of connections) if (connection.nodeId === nodeId) this.#unused.add(connection);
+      this.#lanes.set(lane, connections.filter((connection) => !this.#unused.has(connection)));
+    }
+  }
+
   #all() {
-    return [this.#control, ...[...this.#lanes.values()].flat()];
+    return [this.#control, ...[...this.#lanes.values()].flat(), ...this.#unused];
   }
 
   /** @param {Lane} lane */
@@ -108,6 +139,7 @@ class Pool {
     for (const lane of this.#lanes.values()) {
       for (const connection of lane.slice(1)) if (connection.load === 0 && connection.silence >= IDLE) connection.close();
     }
+    for (const connection of this.#unused) if (connection.load === 0 && this.#unused.delete(connection)) connection.close();
     const busy = others.filter((connection) => connection.load > 0);
     this.idle = busy.length > 0 || control.load > 0 ? 0 : this.idle + ms;
     if (control.failure) {
@@ -125,4 +157,4 @@ class Pool {
   }
 }
 
-module.exports = { Pool };
+module.exports = { isUnavailable, Pool };

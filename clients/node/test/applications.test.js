@@ -47,6 +47,22 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     }
   });
 
+  test('a client behind a load balancer moves away from a leaving node', async (t) => {
+    const nodes = await cluster(t, 3, '--cluster-announce-hostname', '127.0.0.2');
+    const direct = nodes.map((node) => client(t, node.address));
+    // The nodes that get the client's connections, of which the first is for HELLO and the second for GETJOB.
+    for (const turns of [[1, 0, 2], [0, 0, 0, 0, 1], [1, 0, 0, 0, 0, 0, 2]]) {
+      const disque = client(t, await balancer(t, turns.map((index) => nodes[index])));
+      await disque.fetch('q', { timeout: 1 });
+      await direct[0].command('CLUSTER', 'LEAVING', 'yes');
+      const id = await direct[1].add('q', 'x', { replicate: 2 });
+      const [job] = await disque.fetch('q', { timeout: 20_000 });
+      assert.deepEqual([job.id, await disque.fetch('q', { timeout: 1 })], [id, []]);
+      await job.ack();
+      await direct[0].command('CLUSTER', 'LEAVING', 'no');
+    }
+  });
+
   test('after SIGTERM, only a program that goes on serving without a listener is ended', async (t) => {
     const { address, disque } = await single(t);
     const programs = {
