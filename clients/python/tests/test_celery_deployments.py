@@ -133,6 +133,30 @@ def long():
 
 
 class Cluster(CeleryTest):
+    def test_remote_control_and_results_work_right_after_a_drain(self):
+        nodes = self.cluster()
+        app = self.app(f"disque://{nodes[0].address}", broker_transport_options={"replicate": 2})
+        self.start_worker()
+        self.check_pings(app)
+        app.backend.set("key", "value")
+        drained = self.client(nodes[0])
+        drained.command("CLUSTER", "LEAVING", "yes")
+        eventually(lambda: statistic(drained, "jobs", "registered_jobs") == 0, "it is drained")
+        self.assertEqual(app.backend.get("key"), b"value")
+        self.check_pings(app)
+
+    def test_a_node_that_is_back_from_a_drain_gets_the_next_announcement(self):
+        nodes = self.cluster()
+        first, returning = (self.client(node) for node in nodes[:2])
+        returning.command("CLUSTER", "LEAVING", "yes")
+        eventually(lambda: b"100" in [row[3] for row in first.command("HELLO")[2:]], "the first node knows")
+        with kombu.Connection(f"disque://{nodes[0].address}") as connection:
+            connection.transport.disque._core.pool.refresh = 600
+            kombu.Queue("q", kombu.Exchange("x", "fanout"), auto_delete=True)(connection).declare()
+            returning.command("CLUSTER", "LEAVING", "no")
+            announce = connection.transport.bindings.announce_soon
+            eventually(lambda: announce() or returning.length("kombu.bindings/x"), "it has the binding")
+
     def test_the_size_of_a_queue_covers_all_nodes(self):
         nodes = self.cluster()
         for node in nodes:

@@ -95,7 +95,11 @@ class Bindings:
         if time.monotonic() < self._next_announcement:
             return
         self._next_announcement = time.monotonic() + ANNOUNCE_EVERY
-        nodes = self.disque._core.pool.topology.members(with_avoided=True)
+        topology = self.disque._core.pool.topology
+        if self._announced and len(topology.members(with_avoided=True)) < len(topology.nodes):
+            with suppress(DisqueError):  # A node that was leaving or down may be back, without any announcement.
+                self.disque._run(self.disque._core.command(["PING"], repeatable=True, refresh=True))
+        nodes = topology.members(with_avoided=True)
         reached = sum(all(self._announce(route, node) for route in list(self._announced)) for node in nodes)
         for route in list(self._announced):
             self._share(route, reached)
@@ -142,7 +146,7 @@ class Bindings:
     def _read_transient(self, exchange: str) -> list[Route]:
         routes = []
         words: list[Word] = ["QPEEK", self._announcements(exchange), 100_000]
-        for _, _, body in self.disque._run(self.disque._core.command(words, repeatable=True)) or []:
+        for _, _, body in self.disque._run(self.disque._core.command(words, repeatable=True, refresh=True)) or []:
             with suppress(ValueError, TypeError, KeyError):  # Somebody else has added a job there.
                 about, key, pattern, queue = json.loads(body)
                 if not isinstance(about, dict):  # It is from an earlier version.

@@ -98,17 +98,19 @@ class Core:
         repeatable: bool = False,
         exclusive: bool = False,
         node: Address | None = None,
+        refresh: bool = False,
     ) -> Call[Any]:
         """Sends a command that may itself take `patience` seconds.
 
         It is sent again to another node if this one is leaving or still loads, for then nothing was done. If the connection
         is lost, only what may be repeated is. `exclusive`: it may block, so it is not pipelined. `node`: send it there, once.
+        `refresh`: check first that the node is not leaving, for a read that it would answer without the jobs it gave away.
         """
         sendings = 1 if node else SENDINGS
         for sending in range(1, sendings + 1):
             request = Request(words, self.pool.reply_timeout + patience)
-            if exclusive or node:
-                yield from self.pool.exchange([request], node)
+            if exclusive or node or refresh:
+                yield from self.pool.exchange([request], node, refresh=refresh)
             else:
                 yield "submit", self._waits if words[0] == "WAITJOB" else self._commands, request
             try:

@@ -88,10 +88,12 @@ class Pool:
             while link := self._pop_idle(node):
                 self.drop(link)
 
-    def exchange(self, requests: Sequence[Request], node: Address | None = None) -> Call[None]:
+    def exchange(
+        self, requests: Sequence[Request], node: Address | None = None, *, refresh: bool = False
+    ) -> Call[None]:
         """Send requests in one pipeline. Each is finished afterwards, with a reply or an error."""
         try:
-            link = yield from self.acquire(node)
+            link = yield from self.acquire(node, refresh=refresh)
         except DisqueError as error:
             for request in requests:
                 request.finish(error=error)
@@ -111,13 +113,13 @@ class Pool:
             else:
                 self.release(link)
 
-    def acquire(self, node: Address | None = None) -> Call[Link]:
-        """An idle or new connection to `node`, or to the best node."""
+    def acquire(self, node: Address | None = None, *, refresh: bool = False) -> Call[Link]:
+        """An idle or new connection to `node`, or to the best node. `refresh`: ask now which one that is."""
         while link := self._pop_idle(node):
             if self.topology.is_avoided(link.address) or self.wire.is_stale(link.connection):
                 self.drop(link)
                 continue
-            if node or not self.needs_refresh(link):
+            if node or not (refresh or self.needs_refresh(link)):
                 return link
             try:
                 yield from self._greet(link)
