@@ -4,10 +4,12 @@ import asyncio
 import datetime
 import json
 import threading
+from unittest import mock
 
 import disque
 import disque.opentelemetry
 from disque import asyncio as aio
+from disque._protocol import Request
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -134,6 +136,31 @@ class Producers(WorkerTest):
         self.assertRaises(TimeoutError, later.result, datetime.timedelta(0))
         later.cancel()
         self.assertRaisesRegex(disque.JobFailed, "cancelled", later.result)
+
+    def test_timeout_is_an_option_as_for_add(self):
+        plain = self.worker.task(queue="q")(lambda: None)
+        slow = self.worker.task(queue="slow", timeout=20)(lambda: None)
+
+        def prepare():
+            with self.disque.prepared("q", "x", timeout=8):
+                pass
+
+        for send, milliseconds in (
+            (slow.enqueue, 20_000),
+            (plain.using(timeout=HOUR).enqueue, 3_600_000),
+            (slow.using(timeout=None).enqueue, 5000),
+            (lambda: asyncio.run(slow.aenqueue()), 20_000),
+            (lambda: self.disque.chain(plain.enqueue().id, slow.successor()), 20_000),
+            (lambda: self.disque.chain(plain.enqueue().id, disque.Then("q", "x", timeout=7)), 7000),
+            (lambda: self.disque.add("q", "x", timeout=HOUR), 3_600_000),
+            (prepare, 8000),
+        ):
+            with mock.patch("disque._core.Request", wraps=Request) as requests:
+                send()
+            *_, words = (call.args[0] for call in requests.call_args_list if "ADDJOB" in call.args[0])
+            self.assertEqual(words[words.index("ADDJOB") + 3], milliseconds)
+        self.assertRaises(ValueError, plain.using, timeout=-1)
+        self.assertRaises(TypeError, plain.using, timeout="soon")
 
     def test_mistakes_are_raised_before_anything_is_added(self):
         task = self.worker.task(queue="q")(lambda value: value)

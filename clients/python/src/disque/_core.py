@@ -29,6 +29,8 @@ SENDINGS = 3
 LONGEST_WAIT = 30.0
 #: Longest wait of a WAITJOB on a shared connection.
 SHARED_WAIT = 1.0
+#: How long the replication of a new job may take by default.
+ADD_TIMEOUT = 5.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
 
@@ -63,6 +65,12 @@ class AddOptions(TypedDict, total=False):
     group: str | None
     max_deliveries: int | None
     backoff: tuple[Duration, Duration] | Duration | str | None
+
+
+class JobOptions(AddOptions, total=False):
+    """All options of `Disque.add`."""
+
+    timeout: Duration | None
 
 
 class Core:
@@ -126,7 +134,7 @@ class Core:
         raise AssertionError("the last sending returns")
 
     def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions, extra: Sequence[Word] = ()) -> Call[str]:
-        others = options.copy()
+        timeout, others = add_timeout(timeout), options.copy()
         attributes = others.pop("attributes", None)
         words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *extra, *option_words(**others)]
         with _tracing.tracer.send(queue, attributes) as sending:
@@ -187,8 +195,8 @@ class Core:
         words += ["RESULT", result] if result is not None else []
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
             options: AddOptions = {**then.options, "attributes": sending.attributes}
-            words += ["THEN", "ADDJOB", then.queue, then.body, 5000, *option_words(**options)]
-            sending.id = successor = _text((yield from self.command(words, patience=5, repeatable=True)))
+            words += ["THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout), *option_words(**options)]
+            sending.id = successor = _text((yield from self.command(words, patience=then.timeout, repeatable=True)))
         return successor
 
     def wait(self, ids: Sequence[str], timeout: float, *, kept: bool = False) -> Call[list[End]]:
@@ -216,7 +224,7 @@ class Core:
         # Nobody waits for the result longer than this.
         keep = options.get("keep")
         given: AddOptions = {**options, "keep": timeout + 60 if keep is None else keep}
-        id = yield from self.add(queue, body, 5.0, given)
+        id = yield from self.add(queue, body, ADD_TIMEOUT, given)
         [end] = yield from self.wait([id], timeout, kept=bool(given["keep"]))
         if end.state == "done" and end.reason not in ("acknowledged", "distributed"):
             raise JobFailed(id, end.reason)
@@ -365,6 +373,16 @@ def to_job(row: list[Any]) -> Job:
 
 def seconds(span: Duration) -> float:
     return span.total_seconds() if isinstance(span, timedelta) else span
+
+
+def add_timeout(timeout: Duration | None) -> float:
+    return ADD_TIMEOUT if timeout is None else seconds(timeout)
+
+
+def check_options(*, timeout: Duration | None = None, **options: Any) -> None:
+    """Raise the mistakes in `JobOptions` that need no server to find."""
+    duration(add_timeout(timeout))
+    option_words(**options)
 
 
 def duration(span: Duration) -> str:

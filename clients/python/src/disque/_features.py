@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 from . import _tracing
-from ._core import AddOptions, Core, duration, milliseconds, option_words, plain
+from ._core import AddOptions, Core, Duration, add_timeout, duration, milliseconds, option_words, plain
 from ._nodes import Address
 from ._protocol import Call, Word, to_fields, to_text
 from .errors import CommitUnconfirmed, DisqueError, Loading, ReplyLost, Unreachable
@@ -27,18 +27,21 @@ def add_many(
         raise TypeError("bodies must be a list of bodies, not one body")
     if not (bodies := list(bodies)):
         return []
+    timeout = add_timeout(timeout)
     with _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies)) as sending:
         options = {**options, "attributes": sending.attributes}
         words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
         return [to_text(id) for id in (yield from core.command(words, patience=timeout))]
 
 
-def prepare(core: Core, queue: str, body: str | bytes, check_after: float, options: AddOptions) -> Call[str]:
+def prepare(
+    core: Core, queue: str, body: str | bytes, check_after: float, timeout: Duration | None, options: AddOptions
+) -> Call[str]:
     # A rollback would cancel the earlier job with the same key, and a commit queues the job at once.
     for name in ("key", "delay", "at"):
         if options.get(name) is not None:
             raise ValueError(f"a prepared job cannot have the option {name}")
-    return (yield from core.add(queue, body, 5.0, options, ["PREPARED", duration(check_after)]))
+    return (yield from core.add(queue, body, add_timeout(timeout), options, ["PREPARED", duration(check_after)]))
 
 
 def commit(core: Core, id: str) -> Call[None]:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import _tracing
-from ._core import AddOptions, option_words
+from ._core import AddOptions, Duration, add_timeout, check_options
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -20,13 +20,22 @@ class Then:
     It takes the options of `Disque.add`. `result` is the result of the job that ends.
     """
 
-    def __init__(self, queue: str, body: str | bytes, *, result: object = None, **options: Unpack[AddOptions]) -> None:
+    def __init__(
+        self,
+        queue: str,
+        body: str | bytes,
+        *,
+        result: object = None,
+        timeout: Duration | None = None,
+        **options: Unpack[AddOptions],
+    ) -> None:
         if not isinstance(queue, str) or not isinstance(body, (str, bytes)):
             raise TypeError("a successor needs the name of a queue, and text or bytes as its body")
-        option_words(**options)  # A mistake is raised in the handler, where it has a stack trace.
+        check_options(timeout=timeout, **options)  # A mistake is raised in the handler, where it has a stack trace.
         self.queue = queue
         self.body = body
         self.result = result
+        self.timeout = add_timeout(timeout)
         self.options = options
         self._trace = _tracing.tracer.current()
 

@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
 from . import _handlers, _tracing
-from ._core import AddOptions, Duration, seconds
+from ._core import Duration, JobOptions, seconds
 from .jobs import Job
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ class Functions(Generic[F]):
 
     @overload
     def task(
-        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[AddOptions]
+        self, *, queue: str | None = None, time_limit: Duration | None = None, **options: Unpack[JobOptions]
     ) -> TaskDecorator: ...
 
     def task(self, function: Any = None, /, *, queue: str | None = None, time_limit: Duration | None = None, **options: Any) -> Any:

@@ -147,14 +147,14 @@ class Disque:
 
     @asynccontextmanager
     async def prepared(
-        self, queue: str, body: str | bytes, *, check_after: float = 30.0, **options: Unpack[AddOptions]
+        self, queue: str, body: str | bytes, *, check_after: float = 30.0, timeout: float = 5.0, **options: Unpack[AddOptions]
     ) -> AsyncIterator[str]:
         """Adds a job that is queued when the block ends, and cancelled if the block raises. Yields its ID.
 
         Put a database transaction inside. If the process dies or is interrupted there, a status check appears in
         `QUEUE.check` after `check_after` seconds, so the transaction must be shorter than that.
         """
-        id = await self._run(_features.prepare(self._core, queue, body, check_after, options))
+        id = await self._run(_features.prepare(self._core, queue, body, check_after, timeout, options))
         try:
             yield id
         except Exception:

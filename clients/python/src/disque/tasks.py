@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
-from ._core import AddOptions, Duration, option_words, seconds
+from ._core import Duration, JobOptions, add_timeout, check_options, seconds
 from ._results import Then, exact_json
 from ._work import GiveUp, log
 from .errors import JobFailed, NoResult
@@ -28,7 +28,7 @@ R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 #: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
-DEFAULTS: AddOptions = {"max_deliveries": 5, "keep": 3600}
+DEFAULTS: JobOptions = {"max_deliveries": 5, "keep": 3600}
 
 
 class TaskHandle(Generic[R_co]):
@@ -71,12 +71,12 @@ class TaskHandle(Generic[R_co]):
 class Task(Generic[P, R_co]):
     """What `@worker.task` makes of a function. A job's body is a JSON object with the arguments by name."""
 
-    def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: AddOptions) -> None:
+    def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: JobOptions) -> None:
         functools.update_wrapper(self, function)
-        option_words(**options)
+        check_options(**options)
         self.function = function
         self.queue = queue
-        self.options: AddOptions = {**DEFAULTS, **options}
+        self.options: JobOptions = {**DEFAULTS, **options}
         self._producer = producer
         self._signature = inspect.signature(function)
 
@@ -84,18 +84,19 @@ class Task(Generic[P, R_co]):
         """Run the function here and now."""
         return self.function(*args, **kwargs)
 
-    def using(self, **options: Unpack[AddOptions]) -> Task[P, R_co]:
+    def using(self, **options: Unpack[JobOptions]) -> Task[P, R_co]:
         """The same task with other options of `Disque.add`, such as `delay` or `at`."""
-        option_words(**options)
+        check_options(**options)
         task = copy.copy(self)
         task.options = {**self.options, **options}
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        return self.handle(self._producer.blocking().add(self.queue, self._body(args, kwargs), **self.options))
+        return self.handle(self._producer.blocking().add(self.queue, self._body(args, kwargs), **self._add_options()))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
-        return self.handle(await self._producer.asyncio().add(self.queue, self._body(args, kwargs), **self.options))
+        body = self._body(args, kwargs)
+        return self.handle(await self._producer.asyncio().add(self.queue, body, **self._add_options()))
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
@@ -103,6 +104,11 @@ class Task(Generic[P, R_co]):
 
     def handle(self, id: str) -> TaskHandle[R_co]:
         return TaskHandle(self._producer, id, is_kept=bool(self.options.get("keep")))
+
+    def _add_options(self) -> dict[str, Any]:
+        """`add` declares its timeout as a number."""
+        timeout = {"timeout": add_timeout(self.options["timeout"])} if "timeout" in self.options else {}
+        return {**self.options, **timeout}
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         arguments = self._signature.bind(*args, **kwargs).arguments
