@@ -34,6 +34,8 @@ class TaskHandle {
     refuseUnknown(options, ['timeout', 'signal']);
     const [{ state, reason, result }] = await this.#disque.wait(this.id, options);
     if (state === 'open') throw new TimedOut(`job ${this.id} has not ended yet`);
+    // The queues of a topic have their own copies, each with its own result.
+    if (reason === 'distributed') return null;
     if (reason !== 'acknowledged') throw new JobFailed(this.id, reason ?? state);
     if (result === undefined) throw new NoResult(`job ${this.id} is done, but its result was not stored`);
     return JSON.parse(String(result));

@@ -189,6 +189,12 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(echo.enqueue({ user: Promise.resolve() }), /await/);
   });
 
+  test('a task that is sent to a topic succeeds without a result', async (t) => {
+    const { disque } = await single(t);
+    await disque.bind('topic', 'q');
+    assert.deepEqual([await (await disque.task('topic').enqueue(1)).result(), await disque.length('q')], [null, 1]);
+  });
+
   test('a busy task starves no other', async (t) => {
     const { address } = await single(t);
     const worker = new Worker(address, { concurrency: 1 });

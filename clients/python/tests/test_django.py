@@ -109,6 +109,12 @@ class Project(unittest.TestCase):
         default_task_backend.disque.cancel(result.id)
         self.assertIn("cancelled", finished(result).errors[0].traceback)
 
+    def test_a_task_that_is_sent_to_a_topic_succeeds_without_a_result(self):
+        default_task_backend.disque.bind("retrying:default", "copies")
+        self.addCleanup(default_task_backend.disque.unbind, "retrying:default", "copies")
+        result = finished(self.tasks.count.using(backend="retrying").enqueue("bob"))
+        self.assertEqual((result.status, result.return_value), ("SUCCESSFUL", None))
+
     def test_mistakes(self):
         for id in ("unknown", "", "x" * 100_000):
             self.assertRaises(TaskResultDoesNotExist, default_task_backend.get_result, id)

@@ -162,6 +162,11 @@ class Producers(WorkerTest):
         self.assertRaises(ValueError, plain.using, timeout=-1)
         self.assertRaises(TypeError, plain.using, timeout="soon")
 
+    def test_a_task_that_is_sent_to_a_topic_succeeds_without_a_result(self):
+        self.disque.bind("topic", "q")
+        handle = self.worker.task(queue="topic")(lambda: 1).enqueue()
+        self.assertEqual((handle.result(), asyncio.run(handle.aresult()), self.disque.length("q")), (None, None, 1))
+
     def test_mistakes_are_raised_before_anything_is_added(self):
         task = self.worker.task(queue="q")(lambda value: value)
         self.assertEqual(task(3), 3)

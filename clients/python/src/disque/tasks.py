@@ -8,7 +8,7 @@ import functools
 import inspect
 import json
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._core import Duration, JobOptions, add_timeout, check_options, seconds
 from ._results import Then, exact_json
@@ -60,6 +60,8 @@ class TaskHandle(Generic[R_co]):
     def _decode(self, end: End) -> R_co:
         if end.state == "open":
             raise TimeoutError(f"job {self.id} has not ended yet")
+        if end.reason == "distributed":  # The queues of a topic have their own copies, each with its own result.
+            return cast(R_co, None)
         if end.reason != "acknowledged":
             raise JobFailed(self.id, end.reason or end.state)
         if end.result is None:

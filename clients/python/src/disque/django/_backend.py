@@ -121,7 +121,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         if end.state != "done" or (result := self._load(result_id)).is_finished:
             return result
         # No worker has recorded the end: the job was cancelled, has expired, or has killed its workers.
-        if end.reason == "acknowledged":
+        if end.reason in ("acknowledged", "distributed"):
             _records.update(result, status=TaskResultStatus.SUCCESSFUL)
             if end.result is not None:
                 result = _records.decode(end.result, result_id, self.alias)
