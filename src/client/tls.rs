@@ -113,7 +113,10 @@ impl Shared {
 }
 
 impl Trust {
-    #[expect(deprecated, reason = "ring builds everywhere, as the server's does: see net/security/certificates")]
+    #[expect(
+        deprecated,
+        reason = "ring builds everywhere, as the server's does: see net/security/certificates"
+    )]
     fn provider() -> Arc<CryptoProvider> {
         Arc::new(ring::default_provider())
     }

@@ -1,7 +1,8 @@
-//! The mio shell: everything that touches the world. Event loop, listeners, connections, clock, signals, files.
+//! The server's I/O: event loop, connections, links, files, clock and signals.
 //!
-//! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the
-//! commands that need connections or the process. It decides nothing about jobs.
+//! It decodes what comes in, hands it to the engine, performs the engine's effects in order, and runs the commands that need
+//! connections or the process. It decides nothing about jobs. This file builds the owners of that state and starts the loop;
+//! ARCHITECTURE.md, "Networking", describes them.
 
 mod allocator;
 mod config_file;
@@ -135,9 +136,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
     let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
-
     server.start().map_err(ServeError::Secret)?;
-
     run_loop(server, &start_dir)
 }
 
@@ -197,7 +196,6 @@ fn assemble(
     let poll = setup("cannot create the event loop", Poll::new())?;
     // The system has room for one, so all other threads share it.
     let waker = setup("cannot create the event loop", Waker::new(poll.registry(), tokens::waker()))?;
-
     let signals = setup("cannot handle signals", Signals::install(poll.registry()))?;
     let reactor = Reactor::new(poll, waker, signals);
     let (now, waker) = (reactor.now(), reactor.waker());
@@ -259,11 +257,17 @@ fn check_places(config: &Configuration) -> Result<(), ServeError> {
 fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     if config.port != 0 {
-        let tcp = listener::open_tcp(config.bind.addresses(), config.port, backlog(config), Place::Tcp)?;
+        let tcp =
+            listener::open_tcp(config.bind.addresses(), config.port, listener::backlog(config), Place::Tcp)?;
         listeners.extend(tcp.into_iter().map(Listener::Tcp));
     }
     if let Some(acceptor) = tls {
-        let tcp = listener::open_tcp(config.bind.addresses(), config.tls_port, backlog(config), Place::Tls)?;
+        let tcp = listener::open_tcp(
+            config.bind.addresses(),
+            config.tls_port,
+            listener::backlog(config),
+            Place::Tls,
+        )?;
         listeners.extend(tcp.into_iter().map(|listener| Listener::Tls(listener, Rc::clone(acceptor))));
     }
     if let Some(path) = &config.unixsocket {
@@ -275,13 +279,11 @@ fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<
 /// Where the other nodes connect: at the addresses for clients, since one of them is what others know of this node.
 fn open_bus_listeners(config: &Configuration) -> Result<Vec<BusListener>, ListenError> {
     match config.bus_port() {
-        Some(port) => listener::open_tcp(config.bind.addresses(), port, backlog(config), Place::Bus),
+        Some(port) => {
+            listener::open_tcp(config.bind.addresses(), port, listener::backlog(config), Place::Bus)
+        }
         None => Ok(Vec::new()),
     }
-}
-
-fn backlog(config: &Configuration) -> i32 {
-    config.tcp_backlog.min(i32::MAX as u32) as i32
 }
 
 /// The thread that looks up `cluster-seeds`, if there are any.

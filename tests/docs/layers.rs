@@ -1,4 +1,5 @@
-//! The architecture of the engine, as docs/internals/engine.md describes it. There are no exceptions.
+//! The architecture of the engine and of `net`, as docs/internals/engine.md and ARCHITECTURE.md describe it. There are no
+//! exceptions, and limits may only fall.
 
 use std::path::Path;
 
@@ -10,12 +11,16 @@ const LAYERS: [&str; 8] =
 
 /// Every line of the engine outside tests and comments, with the path of its file below `src/engine`.
 fn lines() -> Vec<(String, String)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/engine");
+    lines_of("engine")
+}
+
+fn lines_of(module: &str) -> Vec<(String, String)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module);
     let of_file = |(path, text): (std::path::PathBuf, String)| {
-        let file = path.strip_prefix(&root).expect("it is in the engine").to_string_lossy().into_owned();
+        let file = path.strip_prefix(&root).expect("it is in the module").to_string_lossy().into_owned();
         code(&path, &text).into_iter().map(move |line| (file.clone(), line))
     };
-    sources("engine").into_iter().flat_map(of_file).collect()
+    sources(module).into_iter().flat_map(of_file).collect()
 }
 
 fn layer_of(path: &str) -> Option<usize> {
@@ -118,5 +123,156 @@ fn every_layer_is_described() {
     for (file, _) in lines() {
         let entry = file.split_inclusive('/').next().expect("a path has a part");
         assert!(page.contains(&format!("`{entry}`")), "docs/internals/engine.md does not mention {entry}");
+    }
+}
+
+/// The folders of `net` from the bottom up, and which others each may use. Calls between them can form no cycle.
+const NET: [(&str, &[&str]); 9] = [
+    ("reactor", &[]),
+    ("socket", &[]),
+    ("telemetry", &[]),
+    ("peers", &["reactor", "socket"]),
+    ("storage", &["reactor", "peers"]),
+    ("connections", &["reactor", "socket", "peers", "storage"]),
+    ("security", &["reactor", "socket", "peers", "connections"]),
+    ("http", &["socket", "telemetry", "storage", "connections", "security"]),
+    ("server", &["reactor", "telemetry", "peers", "storage", "connections", "security", "http"]),
+];
+
+/// The types that hold the state of `net`, and their folders.
+const NET_OWNERS: [(&str, &str); 8] = [
+    ("Reactor", "reactor/"),
+    ("Telemetry", "telemetry/"),
+    ("Peers", "peers/"),
+    ("Storage", "storage/"),
+    ("Connections", "connections/"),
+    ("Security", "security/"),
+    ("Mailbox", "http/"),
+    ("Server", "server/"),
+];
+
+/// The names directly below `net` that a file's code uses, however the paths are written.
+fn net_names(file: &str, code: &str) -> Vec<String> {
+    let depth = file.trim_end_matches("/mod.rs").split('/').count();
+    let code = code.replace("pub(in crate::net", "").replace(&"super::".repeat(depth), "crate::net::");
+    let name = |path: &str| path.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+    let names = |path: &str| match path.strip_prefix('{') {
+        Some(group) => group.split(';').next().unwrap_or_default().split(',').map(name).collect(),
+        None => vec![name(path)],
+    };
+    code.split("crate::net::").skip(1).flat_map(names).collect()
+}
+
+/// The lines of `net` between one that `begins` and the closing brace.
+fn net_blocks(begins: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
+    let (mut lines, mut is_inside) = (lines_of("net"), false);
+    lines.retain(|(file, line)| {
+        let was_inside = is_inside;
+        is_inside = begins(file, line) || (is_inside && line != "}");
+        was_inside && is_inside && !line.trim().is_empty()
+    });
+    lines
+}
+
+fn net_fields(owner: &str, folder: &str) -> Vec<(String, String)> {
+    net_blocks(|file, line| file.starts_with(folder) && line.ends_with(&format!("struct {owner} {{")))
+}
+
+#[test]
+fn paths_in_net_are_found_however_they_are_written() {
+    assert_eq!(net_names("peers/mod.rs", "use super::server::Server;"), ["server"]);
+    assert_eq!(
+        net_names("peers/link.rs", "use crate::net::{\n    http,\n    server::X};"),
+        ["http", "server"]
+    );
+    assert_eq!(
+        net_names("peers/link.rs", "use super::seal::Seal; pub(in crate::net::peers) fn f()"),
+        [""; 0]
+    );
+}
+
+#[test]
+fn a_folder_of_net_uses_only_the_folders_below_it() {
+    let rank = |name: &str| NET.iter().position(|(folder, _)| *folder == name);
+    for (folder, allowed) in NET {
+        assert!(
+            allowed.iter().all(|used| rank(used) < rank(folder)),
+            "{folder} may only use earlier folders"
+        );
+    }
+    let mut files = std::collections::BTreeMap::<String, String>::new();
+    lines_of("net").into_iter().for_each(|(file, line)| files.entry(file).or_default().push_str(&line));
+    let mut wrong = Vec::new();
+    // `mod.rs` builds the owners and starts the server. The other files beside it use no folder.
+    for (file, code) in files.iter().filter(|(file, _)| *file != "mod.rs") {
+        let folder = file.split_once('/').map(|(folder, _)| folder);
+        let allowed = folder.map_or(&[][..], |folder| NET[rank(folder).expect("the folder is listed")].1);
+        for name in net_names(file, code) {
+            // Any other name would be a private import of `mod.rs`, which hides its folder.
+            let is_shared = files.contains_key(&format!("{name}.rs"));
+            if !is_shared && folder != Some(&name) && !allowed.contains(&name.as_str()) {
+                wrong.push(format!("{file}: {name}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "these files use what they must not:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn an_owner_in_net_has_private_fields_and_its_methods_in_its_folder() {
+    for (owner, folder) in NET_OWNERS {
+        let fields = net_fields(owner, folder);
+        assert!(!fields.is_empty(), "{owner} is in {folder}");
+        for (file, field) in fields {
+            assert!(!field.trim().starts_with("pub"), "{file}: {field}");
+        }
+        // The HTTP thread has a type `Connections` of its own.
+        for (file, _) in net_blocks(|_, line| line == format!("impl {owner} {{")) {
+            assert!(
+                file.starts_with(folder) || (owner, file.as_str()) == ("Connections", "http/accept.rs"),
+                "{file}: {owner}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_server_type_only_connects_the_owners() {
+    let code = net_blocks(|_, line| line == "impl Server {");
+    let files: std::collections::BTreeSet<&String> = code.iter().map(|(file, _)| file).collect();
+    let methods = code.iter().filter(|(_, line)| !line.starts_with("     ") && line.contains("fn ")).count();
+    let fields = net_fields("Server", "server/").len();
+    assert!(fields <= 12, "{fields} fields");
+    assert!((1..=4).contains(&files.len()) && methods <= 87, "{methods} methods in {files:?}");
+}
+
+#[test]
+fn no_slot_number_stands_for_no_client() {
+    for (file, line) in lines_of("net") {
+        assert!(!line.contains("u32::MAX") || line.contains("try_from"), "{file}: {line}");
+    }
+}
+
+#[test]
+fn the_rule_that_holds_output_for_the_disk_uses_only_pure_modules() {
+    let rule: Vec<_> = lines_of("net").into_iter().filter(|(file, _)| file == "storage/hold.rs").collect();
+    assert!(!rule.is_empty());
+    for (_, line) in rule {
+        let line = line.replace("pub(in crate::net", "");
+        let has_path = ["use ", "std::", "super::", "crate::"].iter().any(|path| line.contains(path));
+        assert!(
+            !has_path || line.starts_with("use crate::aof") || line.starts_with("use crate::engine"),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn every_folder_of_net_is_described() {
+    let page = crate::pages::read("ARCHITECTURE.md");
+    for (folder, allowed) in NET {
+        let row = page.lines().find(|line| line.starts_with(&format!("| `{folder}/` |"))).expect(folder);
+        let uses = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
+        assert!(row.ends_with(&format!("| {uses} |")), "{row} should end with {uses}");
     }
 }

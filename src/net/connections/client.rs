@@ -18,89 +18,89 @@ use crate::types::UnixMillis;
 /// A client connection.
 #[derive(Debug)]
 pub(crate) struct Client {
-    pub(crate) id: ClientId,
-    pub(crate) stream: Stream,
-    pub(crate) reader: RequestReader,
+    pub(super) id: ClientId,
+    pub(super) stream: Stream,
+    pub(super) reader: RequestReader,
     /// Bytes received and not yet run; starts with the first byte of a request. Empty and without heap when idle.
-    pub(crate) input: Vec<u8>,
-    pub(crate) output: Output,
-    pub(crate) protocol: Protocol,
-    pub(crate) replies: ReplyMode,
-    pub(crate) closing: Closing,
+    pub(super) input: Vec<u8>,
+    pub(super) output: Output,
+    pub(super) protocol: Protocol,
+    pub(super) replies: ReplyMode,
+    pub(super) closing: Closing,
     /// It may do everything: it gave the password, or its user may. Asked for only while there is a password, or users.
-    pub(crate) authenticated: bool,
+    pub(super) authenticated: bool,
     pub(super) input_state: InputState,
     /// Jobs that it adds, one behind the other, without waiting for the answers, and answers that must stand behind
     /// theirs. The first one is not answered yet.
-    pub(crate) awaiting: VecDeque<Awaited>,
-    pub(crate) is_monitor: bool,
+    pub(super) awaiting: VecDeque<Awaited>,
+    pub(super) is_monitor: bool,
     /// The socket may have bytes to read; edge-triggered readiness will not say so again.
-    pub(crate) readable: bool,
+    pub(super) readable: bool,
     /// The other end will send nothing more.
-    pub(crate) read_closed: bool,
+    pub(super) read_closed: bool,
     /// What came last ended in the middle of a large argument, so the next is likely to do so too.
-    pub(crate) brings_large: bool,
+    pub(super) brings_large: bool,
     /// Jobs that may not have reached it yet.
-    pub(crate) handed: Handed,
+    pub(super) handed: Handed,
     /// What an error has told about how the other end left.
-    pub(crate) leaving: Leaving,
+    pub(super) leaving: Leaving,
     /// What it held when that was last counted.
-    pub(crate) counted: usize,
+    pub(super) counted: usize,
     pub(super) output_state: OutputState,
     /// Stands in the list of clients to be flushed at the end of the turn.
-    pub(crate) dirty: bool,
+    pub(super) dirty: bool,
     /// Stands in the list of clients to go on with in the next turn.
-    pub(crate) resuming: bool,
-    pub(crate) last_interaction: UnixMillis,
+    pub(super) resuming: bool,
+    pub(super) last_interaction: UnixMillis,
     /// Since when its output has been over the soft limit.
-    pub(crate) over_soft_limit: Option<UnixMillis>,
-    pub(crate) last_command: Option<&'static CommandSpec>,
-    pub(crate) about: Box<About>,
+    pub(super) over_soft_limit: Option<UnixMillis>,
+    pub(super) last_command: Option<&'static CommandSpec>,
+    pub(super) about: Box<About>,
 }
 
 /// What is rarely looked at.
 #[derive(Debug, Default)]
 pub(crate) struct About {
-    pub(crate) serial: u64,
-    pub(crate) peer: String,
-    pub(crate) created: UnixMillis,
-    pub(crate) name: Vec<u8>,
-    pub(crate) lib_name: Vec<u8>,
-    pub(crate) lib_ver: Vec<u8>,
+    pub(super) serial: u64,
+    pub(super) peer: String,
+    pub(super) created: UnixMillis,
+    pub(super) name: Vec<u8>,
+    pub(super) lib_name: Vec<u8>,
+    pub(super) lib_ver: Vec<u8>,
     /// Who has logged in.
-    pub(crate) user: Option<Arc<User>>,
+    pub(super) user: Option<Arc<User>>,
     /// The login came while the AOF was loading, so it was checked against users that may be out of date.
-    pub(crate) is_login_provisional: bool,
+    pub(super) is_login_provisional: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
-    pub(crate) fetched_queues: Vec<Vec<u8>>,
-    pub(crate) transaction: Option<Transaction>,
+    pub(super) fetched_queues: Vec<Vec<u8>>,
+    pub(super) transaction: Option<Transaction>,
     /// What is left of an EXEC whose command at hand waits.
-    pub(crate) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
+    pub(super) executing: VecDeque<(&'static CommandSpec, Vec<Vec<u8>>)>,
     /// How much that was at its beginning.
-    pub(crate) executing_bytes: usize,
+    pub(super) executing_bytes: usize,
     /// The replies of its EXEC have exceeded the limit, so the connection ends with the transaction.
-    pub(crate) has_lost_replies: bool,
+    pub(super) has_lost_replies: bool,
     /// For an HTTP session: the jobs that have yet to reach the HTTP client.
-    pub(crate) relayed: Option<Arc<Deliveries>>,
+    pub(super) relayed: Option<Arc<Deliveries>>,
 }
 
 /// Commands between MULTI and EXEC.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
-    pub(crate) commands: Vec<(&'static CommandSpec, Vec<Vec<u8>>)>,
+    pub(super) commands: Vec<(&'static CommandSpec, Vec<Vec<u8>>)>,
     /// Bytes of all commands together; bounded.
-    pub(crate) bytes: usize,
+    pub(super) bytes: usize,
     /// A command was refused: EXEC will run none.
-    pub(crate) failed: bool,
+    pub(super) failed: bool,
 }
 
 /// A place in the order of answers.
 #[derive(Debug)]
 pub(crate) struct Awaited {
     /// What the engine calls the one who asked.
-    pub(crate) id: ClientId,
+    pub(super) id: ClientId,
     /// The answer, if it has come.
-    pub(crate) reply: Option<Vec<u8>>,
+    pub(super) reply: Option<Vec<u8>>,
 }
 
 /// Whether replies are sent (CLIENT REPLY).
@@ -172,7 +172,7 @@ pub(in crate::net) const MAX_NAME_LEN: usize = 256;
 const SLICES: usize = 64;
 
 impl Client {
-    pub(crate) fn new(id: ClientId, stream: Stream, about: About, now: UnixMillis) -> Client {
+    pub(in crate::net) fn new(id: ClientId, stream: Stream, about: About, now: UnixMillis) -> Client {
         Client {
             id,
             stream,
@@ -185,14 +185,12 @@ impl Client {
             authenticated: false,
             input_state: InputState::Ready,
             awaiting: VecDeque::new(),
-
             is_monitor: false,
             readable: false,
             read_closed: false,
             brings_large: false,
             handed: Handed::default(),
             leaving: Leaving::Unsuspicious,
-
             counted: 0,
             output_state: OutputState::Open,
             dirty: false,
@@ -206,7 +204,7 @@ impl Client {
 
     /// Reads once into `scratch`; how many bytes, and whether another read may find more. A read that does not
     /// fill the buffer has drained the socket, which saves the call that would say so.
-    pub(crate) fn read(&mut self, scratch: &mut [u8]) -> io::Result<(usize, ReadEnd)> {
+    pub(in crate::net) fn read(&mut self, scratch: &mut [u8]) -> io::Result<(usize, ReadEnd)> {
         loop {
             return match self.stream.read(scratch) {
                 Ok(0) => Ok((0, ReadEnd::Eof)),
@@ -220,7 +218,7 @@ impl Client {
     }
 
     /// Reads at most `limit` bytes straight into a large argument.
-    pub(crate) fn read_large(&mut self, into: &mut Vec<u8>, limit: usize) -> io::Result<(usize, ReadEnd)> {
+    pub(super) fn read_large(&mut self, into: &mut Vec<u8>, limit: usize) -> io::Result<(usize, ReadEnd)> {
         let before = into.len();
         let result = (&mut self.stream).take(limit as u64).read_to_end(into);
         let read = into.len() - before;
@@ -233,7 +231,7 @@ impl Client {
     }
 
     /// Writes what the socket takes; how many bytes.
-    pub(crate) fn flush(&mut self) -> io::Result<usize> {
+    pub(in crate::net) fn flush(&mut self) -> io::Result<usize> {
         let mut written = 0;
         if self.stream.has_unsent() {
             match self.stream.flush() {
@@ -265,14 +263,14 @@ impl Client {
     }
 
     /// The requests of this client that the engine has not answered.
-    pub(crate) fn asked(&self) -> impl Iterator<Item = ClientId> {
+    pub(in crate::net) fn asked(&self) -> impl Iterator<Item = ClientId> {
         let awaited =
             self.awaiting.iter().filter(|awaited| awaited.reply.is_none()).map(|awaited| awaited.id);
         self.is_blocked().then_some(self.id).into_iter().chain(awaited)
     }
 
     /// Puts an answer behind those that are awaited, or straight into the output if there are none.
-    pub(crate) fn answer_in_order(&mut self, write: impl FnOnce(&mut Output)) {
+    pub(super) fn answer_in_order(&mut self, write: impl FnOnce(&mut Output)) {
         if self.awaiting.is_empty() {
             return write(&mut self.output);
         }
@@ -282,7 +280,7 @@ impl Client {
     }
 
     /// The answer to one of the jobs that this client adds. False if it is none of them.
-    pub(crate) fn answer_awaited(&mut self, id: ClientId, write: impl FnOnce(&mut Output)) -> bool {
+    pub(super) fn answer_awaited(&mut self, id: ClientId, write: impl FnOnce(&mut Output)) -> bool {
         // They are answered in order unless something goes wrong, so it is near the front.
         let Some(at) = self.awaiting.iter().position(|awaited| awaited.id == id && awaited.reply.is_none())
         else {
@@ -304,7 +302,7 @@ impl Client {
     }
 
     /// CLIENT REPLY SKIP is over after one more command; called when a command has been answered.
-    pub(crate) fn end_skip(&mut self) {
+    pub(super) fn end_skip(&mut self) {
         self.replies = match self.replies {
             ReplyMode::SkipNext => ReplyMode::Skip,
             ReplyMode::Skip => ReplyMode::On,
@@ -313,13 +311,13 @@ impl Client {
     }
 
     /// Reading or writing failed.
-    pub(crate) fn note_error(&mut self, error: &io::Error) {
+    pub(super) fn note_error(&mut self, error: &io::Error) {
         self.leaving = Leaving::of(Some(error), self.is_draining());
     }
 
     /// Bytes that the client makes this connection hold: what it does not read, and what it has begun to send. An idle
     /// one holds none.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub(super) fn held_bytes(&self) -> usize {
         let input = if self.input.is_empty() { 0 } else { self.input.capacity() };
         let output = if self.output.is_empty() { 0 } else { self.output.heap_bytes() };
         let answers = self.awaiting.iter().filter_map(|awaited| awaited.reply.as_ref());
@@ -329,7 +327,7 @@ impl Client {
         input + output + answers + begun + handed + self.about.held_bytes()
     }
 
-    pub(in crate::net) fn is_draining(&self) -> bool {
+    pub(super) fn is_draining(&self) -> bool {
         self.output_state == OutputState::Draining
     }
 

@@ -1,7 +1,7 @@
 //! Reads requests, within a budget per iteration, so that nobody waits for one client's flood.
 //!
-//! The event loop calls [`Connections::begin_reading`], then [`Connections::next_input`] and [`Connections::keep_rest`] around each
-//! run of requests, and at last [`Connections::end_reading`].
+//! The event loop calls [`Connections::begin_reading`], then [`Connections::next_input`] and [`Connections::keep_rest`] around
+//! each run of requests, and at last [`Connections::end_reading`].
 
 use super::client::{Closing, InputState};
 use super::limits::STRANGER_HOLDS;

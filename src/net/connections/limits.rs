@@ -14,7 +14,7 @@ use crate::resp::ProtocolError;
 use crate::types::{Millis, UnixMillis};
 
 /// What a connection may hold that has not given the password: a request with a long password fits several times.
-pub(in crate::net) const STRANGER_HOLDS: usize = 64 * 1024;
+pub(super) const STRANGER_HOLDS: usize = 64 * 1024;
 
 /// How often idle clients and soft limits are checked, if either is configured.
 const IDLE_CHECK: Millis = Millis(1000);
@@ -35,7 +35,7 @@ pub(in crate::net) fn client_budget(config: &Configuration) -> u64 {
 
 impl Connections {
     /// Tells a client of another machine why it is not served.
-    pub(in crate::net) fn deny(&mut self, mut stream: Stream, peer: &str) {
+    pub(super) fn deny(&mut self, mut stream: Stream, peer: &str) {
         // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
         let _ = stream.write(DENIED);
         if let Some(unsaid) = self.log.due(Said::Denied, self.now) {
@@ -84,7 +84,7 @@ impl Connections {
         self.slots().into_iter().for_each(|slot| self.count_held(slot));
     }
 
-    pub(in crate::net) fn log_eviction(&mut self, slot: u32) {
+    pub(super) fn log_eviction(&mut self, slot: u32) {
         if let Some(unsaid) = self.log.due(Said::ClientMemory, self.now) {
             let budget = self.budget;
             let client = self.acting(slot);

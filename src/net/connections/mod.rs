@@ -42,23 +42,19 @@ use crate::engine::internal::{Effects, Engine, Reply};
 use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
-use client::{About, Awaited, InputState};
+use client::{About, Awaited, InputState, ReplyMode};
 
-pub(in crate::net) use client::Client;
-pub(in crate::net) use client::Closing;
+pub(super) use client::{Client, Closing, MAX_NAME_LEN};
+pub(super) use commands::BAD_NAME;
+pub(super) use deliveries::Deliveries;
+pub(super) use input::{Budget, Ran};
+pub(super) use limits::client_budget;
+pub(super) use transaction::QueuedCommand;
 
-pub(in crate::net) use client::ReplyMode;
-pub(in crate::net) use commands::BAD_NAME;
-
-pub(in crate::net) use client::MAX_NAME_LEN;
-pub(in crate::net) use deliveries::Deliveries;
-pub(in crate::net) use input::Budget;
-pub(in crate::net) use input::Ran;
-pub(in crate::net) use limits::client_budget;
-pub(in crate::net) use transaction::QueuedCommand;
-
-/// The owner of the client connections, which it keeps by slot. The low bits of a [`ClientId`] are the slot, the rest is a number that was not used
-/// before, so that an ID is found at once and never names two connections.
+/// The owner of the client connections, which it keeps by slot.
+///
+/// The low bits of a [`ClientId`] are the slot. The rest is a number that was not used before, so that an ID is found at once
+/// and never names two connections.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     listeners: Vec<Listener>,
@@ -163,12 +159,12 @@ impl Connections {
             .min()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(in crate::net) fn len(&self) -> usize {
         self.len
     }
 
     /// Takes a connection in; the slot is its token.
-    pub(crate) fn insert(&mut self, stream: Stream, peer: String, now: UnixMillis) -> u32 {
+    pub(in crate::net) fn insert(&mut self, stream: Stream, peer: String, now: UnixMillis) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() as u32 - 1
@@ -189,7 +185,7 @@ impl Connections {
     }
 
     /// The client is adding a job whose copies are not there yet; its next request may be run all the same.
-    pub(crate) fn await_answer(&mut self, slot: u32) {
+    fn await_answer(&mut self, slot: u32) {
         let id = self.new_id(slot);
         let client = self.acting(slot);
         client.unblock();
@@ -197,7 +193,7 @@ impl Connections {
         client.awaiting.push_back(Awaited { id: asked, reply: None });
     }
 
-    pub(crate) fn remove(&mut self, slot: u32) -> Option<Box<Client>> {
+    pub(in crate::net) fn remove(&mut self, slot: u32) -> Option<Box<Client>> {
         let client = self.slots.get_mut(slot as usize)?.take()?;
         self.left.push(slot);
         self.len -= 1;
@@ -209,17 +205,17 @@ impl Connections {
     }
 
     /// The turn is over: slots that were left in it may be used again.
-    pub(crate) fn recycle_slots(&mut self) {
+    pub(in crate::net) fn recycle_slots(&mut self) {
         self.free.append(&mut self.left);
     }
 
     /// What clients make their connections hold: what they do not read, and what they have begun to send.
-    pub(crate) fn held(&self) -> u64 {
+    pub(in crate::net) fn held(&self) -> u64 {
         self.held
     }
 
     /// Counts anew what a connection holds.
-    pub(crate) fn count_held(&mut self, slot: u32) {
+    fn count_held(&mut self, slot: u32) {
         if let Some(client) = self.get_mut(slot) {
             let now = client.held_bytes();
             let before = std::mem::replace(&mut client.counted, now);
@@ -227,35 +223,35 @@ impl Connections {
         }
     }
 
-    pub(crate) fn get(&self, slot: u32) -> Option<&Client> {
+    pub(in crate::net) fn get(&self, slot: u32) -> Option<&Client> {
         self.slots.get(slot as usize)?.as_deref()
     }
 
-    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut Client> {
+    pub(in crate::net) fn get_mut(&mut self, slot: u32) -> Option<&mut Client> {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
     }
 
     /// The user as whom a client has logged in.
-    pub(crate) fn user(&self, id: ClientId) -> Option<&Arc<User>> {
+    pub(in crate::net) fn user(&self, id: ClientId) -> Option<&Arc<User>> {
         self.get((id.0 & ((1 << SLOT_BITS) - 1)) as u32)?.about.user.as_ref()
     }
 
     /// The client whose command is being run: it is there until the turn ends.
-    pub(crate) fn acting(&mut self, slot: u32) -> &mut Client {
+    pub(in crate::net) fn acting(&mut self, slot: u32) -> &mut Client {
         self.get_mut(slot).expect("connections are closed only at the end of a turn")
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &Client)> {
+    pub(in crate::net) fn iter(&self) -> impl Iterator<Item = (u32, &Client)> {
         self.slots.iter().enumerate().filter_map(|(slot, client)| Some((slot as u32, client.as_deref()?)))
     }
 
     /// All slots in use.
-    pub(crate) fn slots(&self) -> Vec<u32> {
+    pub(in crate::net) fn slots(&self) -> Vec<u32> {
         self.iter().map(|(slot, _)| slot).collect()
     }
 
     /// Sees to it that the client is flushed, and closed if it must be, at the end of the turn.
-    pub(crate) fn mark_dirty(&mut self, slot: u32) {
+    pub(in crate::net) fn mark_dirty(&mut self, slot: u32) {
         if let Some(client) = self.get_mut(slot)
             && !client.dirty
         {
@@ -265,7 +261,7 @@ impl Connections {
     }
 
     /// Sees to it that the client's requests are gone on with in the next turn.
-    pub(crate) fn mark_resume(&mut self, slot: u32) {
+    pub(in crate::net) fn mark_resume(&mut self, slot: u32) {
         if let Some(client) = self.get_mut(slot)
             && !client.resuming
         {
@@ -275,7 +271,7 @@ impl Connections {
     }
 
     /// Ends a connection at the end of the turn, or once its output is written.
-    pub(crate) fn close(&mut self, slot: u32, closing: Closing) {
+    pub(in crate::net) fn close(&mut self, slot: u32, closing: Closing) {
         if let Some(client) = self.get_mut(slot) {
             client.closing = client.closing.max(closing);
             self.mark_dirty(slot);
@@ -368,7 +364,7 @@ impl Connections {
     }
 
     /// Answers the client's request in the engine with an error, because an effect before the reply failed.
-    pub(crate) fn reply_failure(&mut self, id: ClientId, text: &[u8], cause: Cause) {
+    pub(in crate::net) fn reply_failure(&mut self, id: ClientId, text: &[u8], cause: Cause) {
         self.answer(id, cause, |_| |output: &mut Output| write::error(output.bytes_mut(), text));
     }
 
@@ -380,7 +376,6 @@ impl Connections {
         writer: impl FnOnce(&Client) -> W,
     ) {
         let slot = (id.0 & ((1 << SLOT_BITS) - 1)) as u32;
-
         let Some(client) = self.get_mut(slot) else { return };
         client.output_state.wait_for(cause.hold);
         let write = writer(client);
@@ -411,7 +406,7 @@ impl Connections {
     }
 
     /// The same for a reply that is encoded straight into the output.
-    pub(crate) fn reply_with(&mut self, slot: u32, encode: impl FnOnce(Protocol, &mut Vec<u8>)) {
+    pub(in crate::net) fn reply_with(&mut self, slot: u32, encode: impl FnOnce(Protocol, &mut Vec<u8>)) {
         if let Some(client) = self.get_mut(slot) {
             if client.replies == ReplyMode::On {
                 encode(client.protocol, client.output.bytes_mut());
@@ -443,7 +438,7 @@ impl Connections {
 
     /// Stops waiting for the client's requests. The engine must be told, so that it hands nothing more to them.
     #[must_use]
-    pub(in crate::net) fn withdraw(&mut self, slot: u32) -> Vec<ClientId> {
+    fn withdraw(&mut self, slot: u32) -> Vec<ClientId> {
         let client = self.acting(slot);
         let asked = client.asked().collect();
         client.unblock();

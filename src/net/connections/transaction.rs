@@ -132,11 +132,7 @@ impl Transaction {
     }
 
     /// Keeps a command for EXEC.
-    pub(in crate::net) fn keep(
-        &mut self,
-        spec: &'static CommandSpec,
-        args: &Args<'_>,
-    ) -> Result<(), CommandError> {
+    pub(super) fn keep(&mut self, spec: &'static CommandSpec, args: &Args<'_>) -> Result<(), CommandError> {
         if spec.flags.has(Flags::NO_MULTI) {
             return Err(CommandError::NotInsideMulti(spec.name));
         }

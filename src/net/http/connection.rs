@@ -25,7 +25,6 @@ use super::session::Session;
 use super::socket::{Io, READ_TIMEOUT, Socket};
 use super::{commands, health, routes};
 use crate::net::connections::Deliveries;
-use crate::resp::Output;
 
 const MAX_HEAD_BYTES: usize = 8 * 1024;
 const MAX_HEADERS: usize = 64;

@@ -7,7 +7,8 @@
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
 //! * Endpoints: `routes`, `health`, `commands`, `dashboard` with `json`, `policy` and `schedules`.
-//! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes), `history`.
+//! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes),
+//!   `history`.
 
 mod accept;
 mod access;
@@ -50,8 +51,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::LocalSet;
 
 use super::connections::client_budget;
-use super::listener;
 use super::security::HttpTls;
+use super::socket::listener;
 use super::socket::listener::{ListenError, Place};
 use crate::acl::Users;
 use crate::config::Configuration;
@@ -147,7 +148,7 @@ pub(crate) fn start(config: &Configuration, waker: &Arc<Waker>) -> Result<Option
     if config.http_port == 0 {
         return Ok(None);
     }
-    let (addresses, backlog) = (config.http_bind.addresses(), super::backlog(config));
+    let (addresses, backlog) = (config.http_bind.addresses(), listener::backlog(config));
     let listeners = listener::open_tcp(addresses, config.http_port, backlog, Place::Http)?;
     let address = listeners.first().and_then(|listener| listener.local_addr().ok());
     let place = Place::Http(address.unwrap_or(SocketAddr::from(([0; 4], config.http_port))));

@@ -39,8 +39,8 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use super::log_limit::{LogLimit, Said};
+use super::reactor::tokens;
 use super::socket::tls::HANDSHAKE_STEPS;
-use super::tokens;
 use crate::admin::{BusFacts, BusTraffic};
 use crate::bus::{ClusterMark, InstanceId, NodesConf, Notice};
 use crate::config::Configuration;

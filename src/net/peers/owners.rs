@@ -57,7 +57,7 @@ impl Owners {
 
 impl Peers {
     /// Announces it if this process runs on a restored backup. Called before any link is opened.
-    pub(in crate::net) fn note_restore(&mut self, config: &Configuration) {
+    pub(super) fn note_restore(&mut self, config: &Configuration) {
         let path = restored_file(&config.path_of(config.cluster_config_file.path()));
         if path.exists() {
             self.instance = self.instance.restored();

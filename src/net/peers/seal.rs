@@ -112,7 +112,6 @@ impl Peers {
         self.mark = ClusterMark::of(config.cluster_name.bytes());
         self.links.values_mut().for_each(|link| link.output.set_mark(self.mark));
         self.seal_with(secret, config.cluster_auth, registry);
-
         Ok(())
     }
 }

@@ -19,7 +19,6 @@ impl Peers {
             self.next_check = by.now + CHECK_PERIOD;
             self.cut_stalled(by);
         }
-
         for slot in std::mem::take(&mut self.unwritten) {
             self.mark_dirty(slot);
         }

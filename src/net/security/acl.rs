@@ -15,6 +15,12 @@ use crate::net::connections::Connections;
 use crate::resp::Value;
 use crate::types::{Args, Span};
 
+const USAGE: &[u8] =
+    b"ERR ACL subcommand must be one of SETUSER, GETUSER, DELUSER, LIST, USERS, WHOAMI, CAT, LOG, GENPASS, \
+    DRYRUN, SAVE, LOAD, with its arguments";
+const BAD_BITS: &[u8] =
+    b"ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096";
+
 /// A change of the users that a command asks for.
 pub(in crate::net) struct AclChange {
     pub(in crate::net) change: UsersChange,
@@ -65,7 +71,9 @@ impl Security {
     ) {
         match (word, args.len()) {
             (b"whoami", 2) => {
-                let name = self.user_of(connections.acting(slot)).map_or(b"default".to_vec(), |user| user.name().to_vec());
+                let name = self
+                    .user_of(connections.acting(slot))
+                    .map_or(b"default".to_vec(), |user| user.name().to_vec());
                 connections.reply(slot, Value::Bulk(name));
             }
             (b"users", 2) => {
@@ -80,8 +88,8 @@ impl Security {
                 let user = self.users.get(args.at(2)).map_or(Value::NullArray, |user| described(user));
                 connections.reply(slot, user);
             }
-
-            (b"cat", 2) => connections.reply(slot, Value::Array(CATEGORIES.iter().map(|name| Value::bulk(*name)).collect())),
+            (b"cat", 2) => connections
+                .reply(slot, Value::Array(CATEGORIES.iter().map(|name| Value::bulk(*name)).collect())),
             (b"cat", 3) => match names_in(args.at(2)) {
                 Some(names) => connections.reply(slot, names.map(Value::bulk).collect()),
                 None => connections.refuse(slot, b"ERR Unknown category; ACL CAT lists them"),
@@ -89,11 +97,7 @@ impl Security {
             (b"genpass", 2 | 3) => acl_genpass(slot, args, connections),
             (b"log", 2 | 3) => self.acl_log(slot, args, connections),
             (b"dryrun", 4..) => self.acl_dryrun(slot, args, connections, engine),
-            _ => connections.refuse(
-                slot,
-                b"ERR ACL subcommand must be one of SETUSER, GETUSER, DELUSER, LIST, USERS, WHOAMI, CAT, LOG, GENPASS, \
-                  DRYRUN, SAVE, LOAD, with its arguments",
-            ),
+            _ => connections.refuse(slot, USAGE),
         }
     }
 
@@ -169,7 +173,7 @@ fn described(user: &User) -> Value {
 fn acl_genpass(slot: u32, args: &Args<'_>, connections: &mut Connections) {
     let bits = args.get(2).map_or(Ok(256), integer);
     let Ok(bits @ 1..=4096) = bits else {
-        return connections.refuse(slot, b"ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096");
+        return connections.refuse(slot, BAD_BITS);
     };
     let mut random = [0; 512];
     SysRng.try_fill_bytes(&mut random).expect("the system gave random bytes when the server started");

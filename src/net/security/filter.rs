@@ -10,7 +10,7 @@ use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Extras, JobId, Span};
 
 /// The request without the jobs whose queues are unknown. Other nodes would act on them unchecked.
-pub(in crate::net) fn without_unknown_jobs<'a>(
+pub(super) fn without_unknown_jobs<'a>(
     mut request: Request<'a>,
     is_unknown: impl Fn(&JobId) -> bool,
     room: &'a mut Vec<Span>,
@@ -45,7 +45,7 @@ pub(in crate::net) fn listing(request: &Request<'_>) -> Option<Right> {
 }
 
 /// The rows of such a list that the user may see.
-pub(in crate::net) fn narrowed_rows(rows: &[Vec<Vec<u8>>], user: &User, right: Right) -> Reply {
+pub(super) fn narrowed_rows(rows: &[Vec<Vec<u8>>], user: &User, right: Right) -> Reply {
     Reply::Words(those(rows, |row| {
         row.first().is_some_and(|queue| user.may(Need::Queue(queue, right), |_| None).is_ok())
     }))

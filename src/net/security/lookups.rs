@@ -58,12 +58,12 @@ pub(in crate::net) struct Lookups {
 
 impl Lookups {
     /// The queue of a job that the running command names.
-    pub(in crate::net) fn queue_of<'a>(&'a self, id: &JobId, engine: &'a Engine) -> Option<&'a [u8]> {
+    pub(super) fn queue_of<'a>(&'a self, id: &JobId, engine: &'a Engine) -> Option<&'a [u8]> {
         engine.queue_of(id).or_else(|| self.found.get(id).map(Vec::as_slice))
     }
 
     /// Treats a job of another node as unknown again.
-    pub(in crate::net) fn forget(&mut self, id: &JobId) {
+    pub(super) fn forget(&mut self, id: &JobId) {
         self.found.remove(id);
     }
 

@@ -28,15 +28,13 @@ use crate::command::internal::CommandTable;
 use crate::config::Configuration;
 use crate::engine::ClientId;
 use crate::types::UnixMillis;
-pub(in crate::net) use acl::AclChange;
 use certificates::Certificates;
-pub(in crate::net) use certificates::HttpTls;
-pub(in crate::net) use lookups::Lookup;
 use lookups::Lookups;
-pub(in crate::net) use lookups::ReadyCommand;
-pub(in crate::net) use permissions::Authorized;
-pub(in crate::net) use permissions::Denial;
-pub(in crate::net) use permissions::Standing;
+
+pub(super) use acl::AclChange;
+pub(super) use certificates::HttpTls;
+pub(super) use lookups::{Lookup, ReadyCommand};
+pub(super) use permissions::{Authorized, Denial, Standing};
 
 /// The owner of the users and of everything that checks them.
 pub(in crate::net) struct Security {

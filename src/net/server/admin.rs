@@ -13,8 +13,8 @@ use crate::net::connections::{Closing, client_budget};
 use crate::net::http::{Call, Condition, Mailbox, Overview, Report, Table};
 use crate::net::process::{self, os_text};
 use crate::net::reactor::Ending;
-use crate::net::secrets;
 use crate::net::security::AclChange;
+use crate::net::security::secrets;
 use crate::net::server::Server;
 use crate::net::storage::{AofError, Purpose};
 use crate::net::telemetry::OwnerStats;
@@ -37,7 +37,7 @@ const SEAL: [Setting; 4] =
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
 
 impl Server {
-    pub(in crate::net) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
+    pub(super) fn config_command(&mut self, slot: u32, args: &Args<'_>) {
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
             (b"get", 3..) => {
@@ -167,7 +167,7 @@ impl Server {
     }
 
     /// BGREWRITEAOF.
-    pub(in crate::net) fn ask_for_rewrite(&mut self) -> Result<(), &'static [u8]> {
+    pub(super) fn ask_for_rewrite(&mut self) -> Result<(), &'static [u8]> {
         if self.storage.has_aof() {
             return self.storage.ask_for_rewrite(&self.engine, &self.config, self.reactor.now());
         }
@@ -178,7 +178,7 @@ impl Server {
     }
 
     /// SHUTDOWN REWRITE-AOF. If it fails, the server goes on, and so does its AOF.
-    pub(in crate::net) fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
+    fn rewrite_for_shutdown(&mut self) -> Result<(), AofError> {
         if self.storage.is_loading() {
             return Ok(());
         }
@@ -207,7 +207,7 @@ impl Server {
     }
 
     /// DEBUG LOADAOF: forgets everything and loads it again, here and now.
-    pub(in crate::net) fn load_again(&mut self) -> Result<(), AofError> {
+    fn load_again(&mut self) -> Result<(), AofError> {
         self.turn_off_aof();
         self.query(Request::FlushAll);
         self.storage.begin_loading(&self.engine, &self.config, self.reactor.now())?;
@@ -218,7 +218,7 @@ impl Server {
     }
 
     /// SIGHUP: the log file may have been moved away, and files with secrets may hold others.
-    pub(in crate::net) fn read_files_again(&mut self) {
+    pub(super) fn read_files_again(&mut self) {
         match self.telemetry.log().reopen() {
             Ok(()) => tracing::info!("log file opened again"),
             Err(error) => tracing::error!(%error, "cannot open the log file again"),
@@ -249,7 +249,7 @@ impl Server {
         Ok(())
     }
 
-    pub(in crate::net) fn acl_command(&mut self, slot: u32, args: &Args<'_>) {
+    pub(super) fn acl_command(&mut self, slot: u32, args: &Args<'_>) {
         let change = self.security.acl_command(slot, args, &mut self.connections, &self.engine, &self.config);
         if let Some(AclChange { change, reply, user }) = change {
             match self.submit_users(change) {
@@ -287,7 +287,7 @@ impl Server {
     }
 
     #[cold]
-    pub(in crate::net) fn adopt_users(&mut self) {
+    pub(super) fn adopt_users(&mut self) {
         let withdrawn = self.security.adopt_users(&mut self.engine, &self.config, &mut self.connections);
         self.configure_http();
         self.cancel(withdrawn);
@@ -341,7 +341,7 @@ impl Server {
         )
     }
 
-    pub(in crate::net) fn info_source(&self) -> InfoSource<'_> {
+    fn info_source(&self) -> InfoSource<'_> {
         let (engine, config, now) = (&self.engine, &self.config, self.reactor.now());
         let owners = OwnerStats {
             clients: self.connections.facts(engine, config),
@@ -379,7 +379,7 @@ impl Server {
         }
     }
 
-    pub(in crate::net) fn debug(&mut self, slot: u32, args: &Args<'_>) {
+    pub(super) fn debug(&mut self, slot: u32, args: &Args<'_>) {
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
             (b"flushall", _) => self.ask_engine(Requester { slot, listing: None }, Request::FlushAll),

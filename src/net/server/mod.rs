@@ -1,8 +1,11 @@
-//! The event loop: one thread, one turn after the other.
+//! The event loop, which passes inputs and effects between the engine and the owners.
 //!
-//! A turn waits for readiness or for the engine's next deadline, lets due timers act, reads and runs what
-//! clients sent (so much of each, so that nobody waits for one client's flood), and writes all replies. The time
-//! is read once per turn.
+//! An iteration waits for readiness or for the next deadline, runs due timers, runs what clients and nodes have sent, each
+//! within a budget, and writes all output. The time is read once per iteration.
+//!
+//! * `requests.rs`: from a client's bytes to the engine;
+//! * `step.rs`: effects, and the inputs from links and disks;
+//! * `admin.rs`: commands and HTTP calls that concern several owners.
 
 mod admin;
 mod requests;
@@ -18,18 +21,14 @@ use super::config_file::ConfigFile;
 use super::connections::{Action, Closing, Connections, client_budget};
 use super::http::Mailbox;
 use super::peers::{Carrier, Peers};
-use super::reactor::tokens::Source;
+use super::reactor::tokens::{self, Source};
 use super::reactor::{Ending, Reactor, Signal};
 use super::security::Security;
-use super::storage::{Aof, AofError, Storage};
+use super::storage::{AofError, Storage};
 use super::telemetry::{Telemetry, notify};
-use super::tokens;
+
 use crate::config::Configuration;
 use crate::engine::internal::{Control, Effects, Engine, Input, SpillInput};
-
-pub(in crate::net) use requests::Waiting;
-pub(in crate::net) use requests::without_waiting;
-pub(in crate::net) use step::Requester;
 
 /// Everything that runs on the loop's thread. It passes inputs and effects between the engine and the owners.
 pub(in crate::net) struct Server {
@@ -76,7 +75,7 @@ pub(in crate::net) struct Parts {
 impl Server {
     pub(in crate::net) fn new(parts: Parts) -> io::Result<Server> {
         let Parts {
-            reactor,
+            mut reactor,
             engine,
             config,
             config_file,
@@ -87,6 +86,8 @@ impl Server {
             telemetry,
             http,
         } = parts;
+        // Opening the files may have taken long.
+        reactor.tick();
         if !storage.is_loading() {
             peers.listen(reactor.registry())?;
         }
@@ -188,7 +189,6 @@ impl Server {
         if asked || self.reactor.is_catching_up() || self.storage.is_loading() {
             return Some(Duration::ZERO);
         }
-
         let deadlines = [
             self.engine.next_deadline(),
             self.connections.next_deadline(&self.config),
@@ -345,7 +345,7 @@ impl Server {
     /// Whether the start barrier is closed, so that no client is served. While the AOF loads, the commands that need it are
     /// refused instead.
     #[inline]
-    pub(in crate::net) fn is_starting(&self) -> bool {
+    fn is_starting(&self) -> bool {
         self.engine.is_starting() && !self.storage.is_loading()
     }
 

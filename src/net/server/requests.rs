@@ -15,7 +15,7 @@ use crate::types::{Args, Span};
 
 /// Whether a command may wait before it answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::net) enum Waiting {
+enum Waiting {
     Allowed,
     /// The same for a user that may not do everything: what is asked of the engine is looked at.
     WithinLimits,
@@ -104,7 +104,7 @@ impl Server {
     }
 
     /// Runs one request of a client, and answers it unless it blocks.
-    pub(in crate::net) fn execute(&mut self, slot: u32, args: Args<'_>) {
+    fn execute(&mut self, slot: u32, args: Args<'_>) {
         match self.admit_command(slot, &args) {
             Ok(Some(spec)) => self.run_command(slot, spec, args, Waiting::Allowed),
             Ok(None) => {}
@@ -179,14 +179,8 @@ impl Server {
         Ok(Some(spec))
     }
 
-    /// Runs a command and keeps the books about it.
-    pub(in crate::net) fn run_command(
-        &mut self,
-        slot: u32,
-        spec: &'static CommandSpec,
-        args: Args<'_>,
-        waiting: Waiting,
-    ) {
+    /// Runs a command and records it.
+    fn run_command(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         if self.security.has_audit_log() {
             self.security.audit(self.connections.acting(slot), spec, &args, self.reactor.clock().now_us());
         }
@@ -280,7 +274,7 @@ impl Server {
     }
 
     /// Hands a request to the engine; the client is blocked until the reply comes, most often in the same step.
-    pub(in crate::net) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
+    pub(super) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
         let slot = requester.slot;
         if self.config.http_page {
             self.connections.acting(slot).note_fetched_queues(&request);
@@ -430,7 +424,7 @@ impl Server {
     }
 }
 
-pub(in crate::net) fn without_waiting(request: Request<'_>) -> Request<'_> {
+fn without_waiting(request: Request<'_>) -> Request<'_> {
     match request {
         Request::GetJob(get) => Request::GetJob(GetJob { wait: Wait::No, ..get }),
         Request::GetByPattern(mut get) => {

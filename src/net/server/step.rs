@@ -21,27 +21,27 @@ const NOTICES_AT_ONCE: usize = 64;
 
 /// The client whose request a step runs.
 #[derive(Clone, Copy)]
-pub(in crate::net) struct Requester {
-    pub(in crate::net) slot: u32,
+pub(super) struct Requester {
+    pub(super) slot: u32,
     /// What its reply is filtered by, if it lists the rows of all queues.
-    pub(in crate::net) listing: Option<Right>,
+    pub(super) listing: Option<Right>,
 }
 
 impl Server {
     /// Hands an input to the engine and performs the effects. No client's request is being run.
-    pub(in crate::net) fn step(&mut self, input: Input<'_>) {
+    pub(super) fn step(&mut self, input: Input<'_>) {
         self.step_for(None, input);
     }
 
     #[inline]
-    pub(in crate::net) fn step_for(&mut self, requester: Option<Requester>, input: Input<'_>) {
+    pub(super) fn step_for(&mut self, requester: Option<Requester>, input: Input<'_>) {
         self.effects.clear();
         self.engine.step(self.reactor.now(), input, &mut self.effects);
         self.perform(requester);
     }
 
     /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
-    pub(in crate::net) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
+    pub(super) fn query(&mut self, request: Request<'_>) -> Option<&Reply> {
         self.step(Input::Request { client: ClientId::NOBODY, request });
         self.effects.iter().find_map(|effect| match effect {
             Effect::Reply { client: ClientId::NOBODY, reply } => Some(reply),
@@ -50,94 +50,69 @@ impl Server {
     }
 
     /// Performs the effects of the last step, in order.
-    pub(in crate::net) fn perform(&mut self, requester: Option<Requester>) {
-        if self.effects.needs_reads() {
-            self.storage.begin_reads(&mut self.effects);
+    pub(super) fn perform(&mut self, requester: Option<Requester>) {
+        let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
+        let (now, port) = (reactor.now(), config.client_port());
+        if effects.needs_reads() {
+            storage.begin_reads(effects);
         }
-        let hold = self.storage.append(&self.effects);
+        let hold = storage.append(effects);
         let cause = Cause { requester: requester.map(|requester| requester.slot), hold };
         let listing = requester.and_then(|requester| requester.listing);
         let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
-        let by = Carrier::new(&self.reactor, &self.config);
-        for effect in self.effects.iter() {
+        let by = Carrier::new(reactor, config);
+        for effect in effects.iter() {
             match (effect, &unsaved) {
                 // Nobody is told OK about a change that a restart would forget.
                 (Effect::Reply { client, reply: Reply::Ok }, Some(why)) => {
-                    self.connections.reply_failure(*client, why.as_bytes(), cause);
+                    connections.reply_failure(*client, why.as_bytes(), cause);
                 }
                 // Nor is another node told that tombstones are stored.
                 (Effect::Send { message: Outgoing::Other(message), .. }, _)
                     if (has_saved && message.durability() == Durability::AfterLogAndNodeTable)
-                        && (unsaved.is_some()
-                            || !self.storage.try_sync_nodes_file(&self.engine, self.reactor.now())) => {}
+                        && (unsaved.is_some() || !storage.try_sync_nodes_file(engine, now)) => {}
                 (Effect::Reply { reply: Reply::Piece { question, piece }, .. }, _) => {
-                    self.http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
-                    self.security.take_lookup_answer(*question, piece, self.reactor.now());
+                    http.iter_mut().for_each(|mailbox| mailbox.page_arrived(*question, piece));
+                    security.take_lookup_answer(*question, piece, now);
                 }
                 (Effect::Reply { client, reply: Reply::Refused(Refusal::OutOfMemory) }, _) => {
-                    self.connections.reply_failure(
-                        *client,
-                        self.storage.out_of_memory_text(&self.engine, &self.config).as_bytes(),
-                        cause,
-                    );
+                    let text = storage.out_of_memory_text(engine, config);
+                    connections.reply_failure(*client, text.as_bytes(), cause);
                 }
                 (Effect::Reply { client, reply: Reply::Hello { me, nodes } }, _) => {
-                    self.connections.reply_hello(
-                        *client,
-                        (me, nodes),
-                        self.peers.members(),
-                        &self.config,
-                        cause,
-                    );
+                    connections.reply_hello(*client, (me, nodes), peers.members(), config, cause);
                 }
                 (Effect::Reply { client, reply }, _)
                     if listing.is_some() || filter::may_tell_of_others(reply) =>
                 {
-                    let narrowed = self.security.filter_reply(
-                        reply,
-                        self.connections.user(*client),
-                        listing,
-                        &self.engine,
-                    );
+                    let narrowed = security.filter_reply(reply, connections.user(*client), listing, engine);
                     let reply = narrowed.as_ref().unwrap_or(reply);
-                    self.connections.reply_from_engine(
-                        *client,
-                        reply,
-                        &self.effects,
-                        cause,
-                        self.config.client_port(),
-                    );
+                    connections.reply_from_engine(*client, reply, effects, cause, port);
                 }
                 (Effect::Reply { client, reply }, _) => {
-                    self.connections.reply_from_engine(
-                        *client,
-                        reply,
-                        &self.effects,
-                        cause,
-                        self.config.client_port(),
-                    );
+                    connections.reply_from_engine(*client, reply, effects, cause, port);
                 }
                 (Effect::Send { to, message }, _)
-                    if self.storage.defer_message(*to, message, &self.effects, hold, self.reactor.now()) => {}
+                    if storage.defer_message(*to, message, effects, hold, now) => {}
                 (Effect::Send { to, message }, _) => {
-                    let (promises, message) = (message.is_promise(), self.effects.message(message));
-                    let header = header.get_or_insert_with(|| self.engine.header());
+                    let (promises, message) = (message.is_promise(), effects.message(message));
+                    let header = header.get_or_insert_with(|| engine.header());
                     if promises && !hold.is_none() {
-                        self.storage.hold_message(hold, *to, &message);
+                        storage.hold_message(hold, *to, &message);
                     } else {
-                        self.peers.send(*to, header, &message, by);
+                        peers.send(*to, header, &message, by);
                     }
                 }
-                (Effect::OpenLink { link, address }, _) => self.peers.open_link(*link, *address, by),
-                (Effect::CloseLink { link }, _) => self.peers.close_link(*link, by),
-                (Effect::PeerFeatures { link, features }, _) => self.peers.set_features(*link, *features),
-                (Effect::WriteSegment(segment), _) => self.storage.add_segment(segment),
-                (Effect::CorruptBodyDropped, _) => self.storage.count_corrupt_body(),
+                (Effect::OpenLink { link, address }, _) => peers.open_link(*link, *address, by),
+                (Effect::CloseLink { link }, _) => peers.close_link(*link, by),
+                (Effect::PeerFeatures { link, features }, _) => peers.set_features(*link, *features),
+                (Effect::WriteSegment(segment), _) => storage.add_segment(segment),
+                (Effect::CorruptBodyDropped, _) => storage.count_corrupt_body(),
                 (Effect::SaveNodes(conf), _) => {
-                    let saved = self.storage.store_nodes(conf, &self.engine, self.reactor.now());
-                    cause.requester.into_iter().for_each(|slot| self.storage.await_nodes_sync(slot));
+                    let saved = storage.store_nodes(conf, engine, now);
+                    cause.requester.into_iter().for_each(|slot| storage.await_nodes_sync(slot));
                     if !conf.nodes.is_empty() {
-                        self.peers.update_members(conf);
+                        peers.update_members(conf);
                     }
                     (has_saved, unsaved) = (true, saved.err().or(unsaved));
                 }
@@ -269,7 +244,7 @@ impl Server {
     }
 
     /// Tells the engine that nobody waits for these requests any more.
-    pub(in crate::net) fn cancel(&mut self, requests: Vec<ClientId>) {
+    pub(super) fn cancel(&mut self, requests: Vec<ClientId>) {
         requests.into_iter().for_each(|client| self.step(Input::ClientGone { client }));
     }
 

@@ -15,7 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::stream::Stream;
 use super::tls::{Acceptor, TlsStream};
-use crate::config::BindAddress;
+use crate::config::{BindAddress, Configuration};
 
 /// A listening socket.
 #[derive(Debug)]
@@ -213,4 +213,9 @@ impl Listener {
             }
         }
     }
+}
+
+/// `tcp-backlog` as the system takes it.
+pub(crate) fn backlog(config: &Configuration) -> i32 {
+    config.tcp_backlog.min(i32::MAX as u32) as i32
 }

@@ -19,13 +19,13 @@ impl Hold {
     /// Nothing to wait for.
     pub(crate) const NONE: Hold = Hold { written: Seq(0), durable: Seq(0) };
 
-    pub(crate) fn is_none(self) -> bool {
+    pub(in crate::net) fn is_none(self) -> bool {
         self == Hold::NONE
     }
 
     /// What waits for both.
     #[inline]
-    pub(crate) fn and(self, other: Hold) -> Hold {
+    pub(in crate::net) fn and(self, other: Hold) -> Hold {
         Hold { written: self.written.max(other.written), durable: self.durable.max(other.durable) }
     }
 

@@ -15,11 +15,10 @@ mod spill;
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::types::UnixMillis;
+use aof::{Aof, Load};
 use spill::Spill;
 
-pub(in crate::net) use aof::Aof;
 pub use aof::AofError;
-pub(in crate::net) use aof::Load;
 pub(in crate::net) use aof::Purpose;
 pub(in crate::net) use hold::Hold;
 pub use nodes_file::NodesFileError;

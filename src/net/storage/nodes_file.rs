@@ -97,7 +97,7 @@ impl std::error::Error for NodesFileError {}
 
 impl NodesFile {
     /// Opens and locks the file, and reads the table; `None` if the file is new or empty.
-    pub(crate) fn open(path: &Path) -> Result<(NodesFile, Option<NodesConf>), NodesFileError> {
+    pub(in crate::net) fn open(path: &Path) -> Result<(NodesFile, Option<NodesConf>), NodesFileError> {
         let io = |error| NodesFileError::Io(path.to_owned(), error);
         let mut locked =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(io)?;
@@ -137,7 +137,7 @@ impl NodesFile {
     }
 
     /// Replaces the file with the table that was read from it.
-    pub(crate) fn save_loaded(&mut self, conf: &NodesConf, now: UnixMillis) -> io::Result<()> {
+    pub(in crate::net) fn save_loaded(&mut self, conf: &NodesConf, now: UnixMillis) -> io::Result<()> {
         self.protect_users(conf.policies.iter().any(PolicyRow::is_of_user))?;
         self.replace(&conf.node_lines(), &format!("{}{CHANGES_FOLLOW}\n", conf.policy_lines()), 0, now)
     }
@@ -176,12 +176,7 @@ impl NodesFile {
     }
 
     /// Stores changed policies, and the nodes if there are any. [`Storage::sync_nodes_file`] must follow.
-    pub(in crate::net) fn store(
-        &mut self,
-        changes: &NodesConf,
-        engine: &Engine,
-        now: UnixMillis,
-    ) -> io::Result<()> {
+    fn store(&mut self, changes: &NodesConf, engine: &Engine, now: UnixMillis) -> io::Result<()> {
         let is_due = self.len - self.table_len > self.table_len.max(MIN_CHANGES);
         let is_valid = self.retry_at.is_none() && self.replacements == engine.stored().replacements();
         let is_kept = is_valid && (self.len >= LARGE || (!is_due && changes.nodes.is_empty()));
@@ -258,7 +253,7 @@ impl NodesFile {
     }
 
     /// Makes the appended changes durable, by replacing the file if nothing else helps.
-    pub(in crate::net) fn sync(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
+    fn sync(&mut self, engine: &Engine, now: UnixMillis) -> io::Result<()> {
         // After a failed sync, another one may succeed without having written anything.
         if self.unsynced.is_none() || (self.retry_at.is_none() && self.locked.sync_data().is_ok()) {
             self.unsynced = None;

@@ -57,7 +57,12 @@ const MEMORY_REPORT: Millis = Millis(100);
 const SHORT_COMMAND_ARGS: usize = 16;
 
 impl Telemetry {
-    pub(crate) fn new(config: &Configuration, now: UnixMillis, log: LogFile, run_id: String) -> Telemetry {
+    pub(in crate::net) fn new(
+        config: &Configuration,
+        now: UnixMillis,
+        log: LogFile,
+        run_id: String,
+    ) -> Telemetry {
         let mut telemetry = Telemetry {
             stats: CommandStats::new(COMMANDS.len()),
             traffic: Traffic::new(now),
@@ -70,7 +75,6 @@ impl Telemetry {
             started: now,
             used_memory_peak: 0,
             next_memory_report: now,
-
             time_all: false,
             sample: 0,
         };
@@ -79,16 +83,15 @@ impl Telemetry {
     }
 
     /// Takes over the thresholds.
-    pub(crate) fn configure(&mut self, config: &Configuration) {
+    pub(in crate::net) fn configure(&mut self, config: &Configuration) {
         self.slowlog.set_threshold(slowlog_threshold(config));
         self.slowlog.set_max_len(config.slowlog_max_len as usize);
         self.latency.set_threshold(config.latency_monitor_threshold.0);
-
         self.time_all = self.slowlog.is_slow(SHORT_COMMAND_US) || config.latency_monitor_threshold.0 > 0;
     }
 
     /// A command with so many arguments begins.
-    pub(crate) fn begin(&mut self, spec: &CommandSpec, args: usize) -> Timing {
+    pub(in crate::net) fn begin(&mut self, spec: &CommandSpec, args: usize) -> Timing {
         self.traffic.count_command();
         self.stats.count(usize::from(spec.index));
         let short = spec.flags.has(Flags::FAST) && args <= SHORT_COMMAND_ARGS && !self.time_all;
@@ -104,17 +107,23 @@ impl Telemetry {
     }
 
     /// What the slow log would keep of a command; taken before it runs, since it may take its arguments over.
-    pub(crate) fn keep_args(&self, spec: &CommandSpec, args: &Args<'_>) -> KeptArgs {
+    pub(in crate::net) fn keep_args(&self, spec: &CommandSpec, args: &Args<'_>) -> KeptArgs {
         KeptArgs::of(spec.name, args.iter())
     }
 
     /// A short command ended that was timed for the statistics only.
-    pub(crate) fn sampled(&mut self, spec: &CommandSpec, took: Duration) {
+    pub(in crate::net) fn sampled(&mut self, spec: &CommandSpec, took: Duration) {
         self.stats.add_time(usize::from(spec.index), took.as_nanos() as u64 * u64::from(SAMPLE_PERIOD));
     }
 
     /// A timed command ended.
-    pub(crate) fn ended(&mut self, spec: &CommandSpec, took: Duration, args: KeptArgs, now: UnixMillis) {
+    pub(in crate::net) fn ended(
+        &mut self,
+        spec: &CommandSpec,
+        took: Duration,
+        args: KeptArgs,
+        now: UnixMillis,
+    ) {
         let nanos = took.as_nanos() as u64;
         self.stats.add_time(usize::from(spec.index), nanos);
         let micros = nanos / 1000;
@@ -127,23 +136,23 @@ impl Telemetry {
     }
 
     /// The engine's timers ran.
-    pub(crate) fn timers_ran(&mut self, now: UnixMillis, took: Duration) {
+    pub(in crate::net) fn timers_ran(&mut self, now: UnixMillis, took: Duration) {
         self.latency.record(LatencyEvent::JobsProcessing, now.secs(), took.as_millis() as u64);
     }
 
     /// A turn of the loop ended.
-    pub(crate) fn turn_ended(&mut self, took: Duration) {
+    pub(in crate::net) fn turn_ended(&mut self, took: Duration) {
         self.turns.record(took.as_micros() as u64);
         self.loop_cpu.iteration_ended();
     }
 
     /// So many bytes were in use at some moment.
-    pub(crate) fn saw_memory(&mut self, bytes: u64) {
+    pub(in crate::net) fn saw_memory(&mut self, bytes: u64) {
         self.used_memory_peak = self.used_memory_peak.max(bytes);
     }
 
     /// CONFIG RESETSTAT.
-    pub(crate) fn reset_stats(&mut self) {
+    pub(in crate::net) fn reset_stats(&mut self) {
         self.stats.reset();
         self.traffic.reset();
         self.turns.reset();

@@ -35,7 +35,10 @@ pub(super) struct Watch {
 
 impl Security {
     /// When the TLS files are checked next; `None` if they are not watched.
-    pub(in crate::net) fn next_certificate_check(&self, config: &Configuration) -> Option<UnixMillis> {
+    pub(in crate::net::security) fn next_certificate_check(
+        &self,
+        config: &Configuration,
+    ) -> Option<UnixMillis> {
         let interval = config.tls_reload_interval.millis();
         (self.certificates.loaded.is_some() && interval > Millis(0))
             .then(|| self.certificates.watch.checked_at + interval)

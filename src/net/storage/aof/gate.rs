@@ -22,7 +22,7 @@ pub(crate) struct HeldMessage {
 impl Aof {
     /// Keeps a message until the record at this position is where the operator wants it. Gossip and questions pass
     /// it by: a slow disk delays confirmations to other nodes, and makes nobody look dead.
-    pub(in crate::net) fn hold_back(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
+    pub(in crate::net::storage) fn hold_back(&mut self, hold: Hold, to: SendTo, message: &Message<'_>) {
         let held = HeldMessage { hold, to, message: message.to_static() };
         self.held_messages[usize::from(hold.needs_sync())].push_back(held);
     }

@@ -41,7 +41,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// Finds the files that a configuration asks for, or those at a fixed place; `None` if none are to be loaded.
-    pub(crate) fn open(
+    pub(in crate::net) fn open(
         config: &Configuration,
         fixed: Option<(OsFiles, Names)>,
         now: UnixMillis,
@@ -214,7 +214,6 @@ impl Storage {
             file.rewrites.ask();
         }
         self.aof.file = Some(Box::new(file));
-
         Ok(())
     }
 }

@@ -42,10 +42,9 @@ pub(in crate::net) use references::References;
 /// The file, or its absence.
 #[derive(Default)]
 pub(crate) struct Aof {
-    pub(in crate::net) file: Option<Box<OpenFile>>,
+    pub(super) file: Option<Box<OpenFile>>,
     /// What is being loaded.
-    pub(in crate::net) load: Option<Box<Load>>,
-
+    pub(super) load: Option<Box<Load>>,
     /// Messages to other nodes that wait for it: as safe as `appendfsync` says, and on the disk.
     held_messages: [VecDeque<HeldMessage>; 2],
     /// How many milliseconds the wall clock was ahead of the engine's time when the engine was told.
@@ -215,7 +214,7 @@ impl OpenFile {
     }
 
     /// Changes when it is synced.
-    pub(in crate::net) fn set_policy(&mut self, policy: SyncPolicy) {
+    fn set_policy(&mut self, policy: SyncPolicy) {
         if self.policy != policy {
             self.policy = policy;
             self.disk.set_policy(policy);

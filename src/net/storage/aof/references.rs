@@ -16,18 +16,18 @@ pub(in crate::net) enum References {
 
 impl Aof {
     /// Whether it is on, stays on, and can be written.
-    pub(in crate::net) fn is_working(&self) -> bool {
+    pub(in crate::net::storage) fn is_working(&self) -> bool {
         self.file.as_ref().is_some_and(|file| !file.once && file.failure.is_none())
     }
 }
 
 impl OpenFile {
     /// Whether the files will release every reference that the engine has released. If not, the next base will.
-    pub(in crate::net) fn has_all_releases(&self) -> bool {
+    pub(in crate::net::storage) fn has_all_releases(&self) -> bool {
         !self.awaits_base && !self.keeps_segments
     }
 
-    pub(in crate::net) fn is_out_of_space(&self) -> bool {
+    pub(in crate::net::storage) fn is_out_of_space(&self) -> bool {
         let kind = self
             .failure
             .as_ref()
@@ -42,7 +42,7 @@ impl OpenFile {
     }
 
     /// Whether the log is durable up to this position. If not, the loop is woken when it has got further.
-    pub(in crate::net) fn await_durable(&mut self, position: Seq) -> bool {
+    pub(in crate::net::storage) fn await_durable(&mut self, position: Seq) -> bool {
         self.disk.await_progress();
         let is_durable = self.failure.is_none() && self.disk.durable() >= position;
         if !is_durable && self.policy == SyncPolicy::No && self.sync_asked < position {
@@ -55,7 +55,7 @@ impl OpenFile {
 
 impl Storage {
     /// A segment is ready. Starts a rewrite if the log has the format of earlier releases.
-    pub(in crate::net) fn ask_for_references(&mut self, now: UnixMillis) -> References {
+    pub(in crate::net::storage) fn ask_for_references(&mut self, now: UnixMillis) -> References {
         match &mut self.aof.file {
             Some(file) if file.allows_references => References::Allowed,
             Some(file) if file.rewrites.running().is_some_and(|running| running.allows_references) => {

@@ -149,7 +149,7 @@ impl Rewrites {
 
 impl Rewrite {
     /// When the walk goes on; `None` while it waits for the disk.
-    pub(crate) fn next_slice(&self) -> Option<Instant> {
+    fn next_slice(&self) -> Option<Instant> {
         self.walk.as_ref().map(|_| self.next_slice)
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct Spill {
 
 impl Spill {
     /// The segments that jobs refer to cannot move, so the append-only file stays with them when `dir` changes.
-    pub(in crate::net) fn fixed_place(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
+    pub(super) fn fixed_place(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
         self.place.clone().filter(|_| engine.segments().exist())
     }
 
