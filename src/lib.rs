@@ -22,11 +22,12 @@
 
 #![cfg_attr(
     not(all(feature = "server", feature = "tools")),
-    allow(dead_code, unused_imports, reason = "the rooms that are left out would use them")
+    allow(dead_code, reason = "the rooms that are left out would use them")
 )]
+#![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "`internals` would export them"))]
 #![cfg_attr(
-    not(feature = "internals"),
-    allow(unreachable_pub, unused_imports, reason = "`internals` would export them")
+    not(all(feature = "server", feature = "tools", feature = "internals")),
+    allow(unused_imports, reason = "the features that are left out would use them")
 )]
 
 #[cfg(feature = "server")]
