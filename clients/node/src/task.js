@@ -109,7 +109,14 @@ function taskHandler(run, report) {
     } catch {
       throw new GiveUp(`the body does not fit the task ${job.queue}: it is not JSON`);
     }
-    const returned = refuseGenerator(await run(data, job));
+    let returned;
+    try {
+      returned = refuseGenerator(await run(data, job));
+    } catch (error) {
+      // A job with retry 0, whose ID ends in an even number, never runs again. Its failure ends it.
+      if (error instanceof GiveUp || Number.parseInt(job.id.slice(-1), 16) % 2) throw error;
+      throw new GiveUp(String(error), { cause: error });
+    }
     let result;
     try {
       result = exactJson(returned instanceof Then ? returned.result : returned);

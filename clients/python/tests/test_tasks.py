@@ -52,6 +52,16 @@ class Threads(WorkerTest):
             self.assertRaises(disque.JobFailed, self.disque.call, "sums", body)
         self.assertEqual({letter.deliveries for letter in self.disque.dead_letters("sums")}, {1})
 
+    def test_a_task_without_retries_ends_at_its_first_failure(self):
+        @self.worker.task(retry=0, replicate=1)
+        def divide(a):
+            return 1 / a
+
+        self.start()
+        self.assertRaisesRegex(disque.JobFailed, "dead", divide.enqueue(0).result, PATIENCE)
+        [letter] = self.disque.dead_letters("divide")
+        self.assertIn("ZeroDivisionError", letter.last_error)
+
     def test_a_task_that_keeps_failing_becomes_a_dead_letter(self):
         @self.worker.task(backoff=datetime.timedelta(milliseconds=1))
         def divide(a):

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._core import Duration, JobOptions, add_timeout, check_options, seconds
@@ -135,7 +136,8 @@ class Task(Generic[P, R_co]):
     def _run(self, job: Job) -> object:
         """The handler in a thread worker."""
         arguments = self._arguments(job)
-        returned = self.function(*arguments.args, **arguments.kwargs)
+        with _final_if_not_retried(job):
+            returned = self.function(*arguments.args, **arguments.kwargs)
         return self._finish(job, returned) if inspect.isawaitable(returned) else _encode(job, returned)
 
     async def _run_async(self, job: Job) -> object:
@@ -144,8 +146,9 @@ class Task(Generic[P, R_co]):
         return self._run(job) if is_async else await asyncio.to_thread(self._run, job)
 
     async def _finish(self, job: Job, returned: object) -> object:
-        while inspect.isawaitable(returned):
-            returned = await returned
+        with _final_if_not_retried(job):
+            while inspect.isawaitable(returned):
+                returned = await returned
         return _encode(job, returned)
 
 
@@ -171,3 +174,14 @@ def _encode(job: Job, returned: object) -> object:
     then = copy.copy(returned)
     then.result = result
     return then
+
+
+@contextlib.contextmanager
+def _final_if_not_retried(job: Job) -> Iterator[None]:
+    """A job with `retry=0`, whose ID ends in an even number, never runs again. Its failure ends it."""
+    try:
+        yield
+    except Exception as error:
+        if isinstance(error, GiveUp) or int(job.id[-1], 16) % 2:
+            raise
+        raise GiveUp(f"{type(error).__name__}: {error}") from error
