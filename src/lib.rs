@@ -67,6 +67,7 @@ pub mod types;
 #[doc(hidden)]
 pub mod internals {
     pub use crate::acl::internal::*;
+    pub use crate::aof::internal::*;
     pub use crate::bus::internal::*;
     pub use crate::command::internal::*;
     pub use crate::engine::internal::*;

@@ -10,6 +10,7 @@ use std::io;
 use super::chain::{Base, Chain, MissingFile, Names};
 use super::frame::{FileHeader, FileKind};
 use super::layer::{FileLayer, uninterrupted};
+use super::owner::Entry;
 use super::reader::{Format, Next, ReadError, Reader};
 use super::record::Record;
 use super::rewriter::{Origin, Rewriter};
@@ -194,10 +195,20 @@ impl<L: FileLayer> Loader<L> {
     }
 
     /// Reads about so many bytes, at least one chunk, and gives their records to `restore`.
-    pub fn step(
+    pub fn step(&mut self, bytes: usize, restore: &mut impl FnMut(Record<'_>)) -> Result<Step, LoadError> {
+        self.step_entries(bytes, &mut |entry| {
+            if let Entry::Record(record) = entry {
+                restore(record)
+            }
+        })
+    }
+
+    /// The same with the records of all kinds.
+    #[doc(hidden)]
+    pub fn step_entries(
         &mut self,
         mut bytes: usize,
-        restore: &mut impl FnMut(Record<'_>),
+        restore: &mut impl FnMut(Entry<'_>),
     ) -> Result<Step, LoadError> {
         loop {
             let Some(name) = self.files.get(self.index).cloned() else { return Ok(Step::Done) };
@@ -218,7 +229,7 @@ impl<L: FileLayer> Loader<L> {
     }
 
     /// Gives out the records at hand; true if the file is at its end.
-    fn records(&mut self, name: &str, restore: &mut impl FnMut(Record<'_>)) -> Result<bool, LoadError> {
+    fn records(&mut self, name: &str, restore: &mut impl FnMut(Entry<'_>)) -> Result<bool, LoadError> {
         let is_log = self.expected(self.index).0 == FileKind::Log;
         let current = self.current.as_mut().expect("a file is being read");
         let summary = &mut self.summary;
@@ -234,12 +245,15 @@ impl<L: FileLayer> Loader<L> {
                     current.records += 1;
                     summary.records += 1;
                     if !matches!(record, Record::End { .. }) {
-                        restore(record);
+                        restore(Entry::Record(record));
                     }
                 }
                 Next::Unknown { .. } => {
                     current.records += 1;
-                    summary.unknown += 1;
+                    match current.reader.owner_record() {
+                        Some(owner) => restore(Entry::Owner(owner)),
+                        None => summary.unknown += 1,
+                    }
                 }
                 Next::Damaged { at, len } => summary.add(Damage { file: name.to_owned(), at, len }),
                 Next::NeedMore => return Ok(false),

@@ -16,6 +16,7 @@ mod frame;
 mod journal;
 mod layer;
 mod load;
+mod owner;
 mod rc1;
 mod reader;
 mod record;
@@ -32,6 +33,7 @@ pub use frame::{FRAME_HEADER_LEN, FileHeader, FileKind, Framer, HEADER_LEN, Head
 pub use journal::Journal;
 pub use layer::FileLayer;
 pub use load::{Damage, LoadError, Loader, MAX_DAMAGES, Ready, Step, Summary};
+pub(crate) use owner::{Entry, OwnerRecord};
 pub use rc1::{Flaw, Rc1Error, encode_rc1};
 pub use reader::{Format, Next, ReadError, Reader};
 pub use record::{Acked, JobRecord, MAX_PAYLOAD, Record, RecordError, Standing};
@@ -42,3 +44,8 @@ pub(crate) use segment_header::{
     Emptied, SEGMENT_HEADER_LEN, SegmentFault, emptied, empty_segment, segment_key,
 };
 pub use writer::{Failure, Health, LogFile, Progress, Seq, SyncPolicy, SyncTask, Writer};
+
+/// The core's own types, which may grow.
+pub(crate) mod internal {
+    pub use super::owner::{Entry, OwnerRecord};
+}

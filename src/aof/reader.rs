@@ -15,6 +15,7 @@ use std::fmt;
 use std::io;
 
 use super::frame::{FRAME_HEADER_LEN, FileHeader, FrameHeader, HEADER_LEN, HeaderError};
+use super::owner::OwnerRecord;
 use super::rc1::{Rc1, Rc1Error};
 use super::record::Record;
 use super::window::Window;
@@ -110,6 +111,7 @@ pub struct Reader {
     lost: bool,
     /// The nodes of the record at hand; kept for its capacity.
     nodes: Vec<NodeId>,
+    owner: Option<OwnerRecord>,
 }
 
 /// What stands at a place.
@@ -222,6 +224,11 @@ impl Reader {
         }
     }
 
+    /// After [`Next::Unknown`]: the record, if it names the owner of a job.
+    pub(crate) fn owner_record(&self) -> Option<OwnerRecord> {
+        self.owner
+    }
+
     /// Takes the frame at the front.
     fn record(&mut self, header: FrameHeader) -> Next<'_> {
         let at = self.window.offset();
@@ -229,7 +236,10 @@ impl Reader {
         let payload = &self.window.take(len)[FRAME_HEADER_LEN..];
         match Record::decode(header.kind, payload, &mut self.nodes) {
             Ok(Some(record)) => Next::Record { at, end: at + len as u64, record },
-            Ok(None) => Next::Unknown { at, kind: header.kind },
+            Ok(None) => {
+                self.owner = OwnerRecord::decode(header.kind, payload);
+                Next::Unknown { at, kind: header.kind }
+            }
             // Its checksum says that it was written like this. Still it says nothing.
             Err(_) => Next::Damaged { at, len: len as u64 },
         }

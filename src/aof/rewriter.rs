@@ -18,6 +18,7 @@ use std::io;
 use super::chain::{Base, Chain, Names};
 use super::frame::{FileHeader, FileKind, Framer, HEADER_LEN};
 use super::layer::{FileLayer, uninterrupted, write_all};
+use super::owner::Entry;
 use super::record::Record;
 use super::writer::{Failure, LogFile};
 use crate::types::{NodeId, UnixMillis};
@@ -211,6 +212,15 @@ impl BaseFrames {
         self.payload.clear();
         record.encode(&mut self.payload);
         self.framer.frame(record.kind(), &self.payload, out);
+        self.records += 1;
+    }
+
+    /// The same for a record of any kind.
+    #[doc(hidden)]
+    pub fn add_entry(&mut self, entry: &Entry<'_>, out: &mut Vec<u8>) {
+        self.payload.clear();
+        let kind = entry.encode(&mut self.payload);
+        self.framer.frame(kind, &self.payload, out);
         self.records += 1;
     }
 

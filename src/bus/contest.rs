@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::types::{JobId, NodeId};
 
-/// Compares two nodes for a job; the greater one keeps it (docs/internals/protocol/jobs.md, "Who queues a job").
+/// Compares two nodes for a job; the greater one keeps it (docs/internals/protocol/jobs.md, "Older nodes").
 ///
 /// The texts of the IDs are compared after each character was XORed with one of the job ID's random characters.
 /// Without that the node with the greatest ID would win all jobs.

@@ -1,7 +1,6 @@
 //! The encoding of the messages that travel as rows of a KEPT message with the request ID 0, which no request has.
 //!
-//! A row follows a job ID, which is zero if the message is about no job. A peer skips kinds that it does not know. KEEPALIVE has one
-//! more row for each release and claim, so that they arrive together or not at all.
+//! A row follows a job ID, which is zero if the message is about no job. A peer skips kinds that it does not know.
 //!
 //! | offset | size | field                                |
 //! |--------|------|--------------------------------------|
@@ -9,7 +8,7 @@
 //! | 1      | 8    | a number, little-endian              |
 //! | 9      | …    | a list of extras, which may be empty |
 
-use super::message::{Durability, Keepalive, Message};
+use super::message::{Durability, Message};
 use crate::types::extras::{ENDED, ENDED_IN, PART_OF, PROGRESS, Tag};
 use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId};
 
@@ -17,8 +16,6 @@ use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId};
 pub(crate) const CARRIER: u64 = 0;
 
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
-const CLAIM: u8 = 11;
-const UNCLAIM: u8 = 12;
 
 const DIGEST: Tag = Tag(1000);
 /// The field of a message that names a node.
@@ -30,17 +27,11 @@ const LONGEST_SPAN: u64 = 1 << 50;
 
 /// The KEPT message that carries this one. `None` if it has an encoding of its own.
 pub(crate) fn pack(message: &Message<'_>) -> Option<Message<'static>> {
-    let mut jobs = vec![first_row(message)?];
-    if let Message::Keepalive { releases, claims, .. } = message {
-        jobs.extend(releases.iter().map(|job| (*job, row(UNCLAIM, 0, &Extras::NONE))));
-        jobs.extend(
-            claims.iter().map(|&(job, is_queued)| (job, row(CLAIM, is_queued.into(), &Extras::NONE))),
-        );
-    }
+    let jobs = vec![row_of(message)?];
     Some(Message::Kept { question: CARRIER, whole: message.durability() != Durability::Immediate, jobs })
 }
 
-fn first_row(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
+fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
     let plain = |kind: u8, number: u64| row(kind, number, &Extras::NONE);
     let with =
         |kind: u8, number: u64, tag: Tag, value: &[u8]| row(kind, number, &Extras::NONE.with(tag, value));
@@ -54,7 +45,7 @@ fn first_row(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::Forwarded { job, request, ref result } => (job, row(7, request, result)),
         Message::PermitsExhausted { ref queue } => (NO_JOB, with(8, 0, ENDED_IN, queue)),
         Message::InTransit { job } => (job, plain(9, 0)),
-        Message::Keepalive { keepalive, .. } => (NO_JOB, plain(10, keepalive.to_number())),
+        Message::PermitUnused { ref queue } => (NO_JOB, with(13, 0, ENDED_IN, queue)),
         Message::Probe { follows_policies } => (NO_JOB, plain(20, follows_policies.into())),
         Message::ProbeReply { follows_policies, reached } => {
             (NO_JOB, plain(21, u64::from(reached) << 1 | u64::from(follows_policies)))
@@ -87,22 +78,8 @@ fn row(kind: u8, number: u64, extras: &Extras<'_>) -> Vec<u8> {
 }
 
 /// Takes the next message out of the rows of a carrier. Skips those that are malformed, or of a later version.
-pub(crate) fn unpack<'a>(
-    rows: &mut (impl Iterator<Item = (JobId, &'a [u8])> + Clone),
-) -> Option<Message<'a>> {
-    let mut message = rows.find_map(|(job, row)| parse(job, row))?;
-    if let Message::Keepalive { releases, claims, .. } = &mut message {
-        while let Some((job, row)) = rows.clone().next() {
-            match split(row) {
-                Some((UNCLAIM, ..)) => releases.push(job),
-                Some((CLAIM, is_queued, _)) => claims.push((job, is_queued != 0)),
-                _ if parse(job, row).is_some() => break,
-                _ => {}
-            }
-            rows.next();
-        }
-    }
-    Some(message)
+pub(crate) fn unpack<'a>(rows: &mut impl Iterator<Item = (JobId, &'a [u8])>) -> Option<Message<'a>> {
+    rows.find_map(|(job, row)| parse(job, row))
 }
 
 fn split(row: &[u8]) -> Option<(u8, u64, Extras<'_>)> {
@@ -128,9 +105,7 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         7 => Message::Forwarded { job, request: number, result: extras },
         8 => Message::PermitsExhausted { queue: extras.get(ENDED_IN)?.to_vec().into() },
         9 => Message::InTransit { job },
-        10 => {
-            Message::Keepalive { keepalive: Keepalive::from_number(number), releases: vec![], claims: vec![] }
-        }
+        13 => Message::PermitUnused { queue: extras.get(ENDED_IN)?.to_vec().into() },
         20 => Message::Probe { follows_policies: number != 0 },
         21 => Message::ProbeReply { follows_policies: number & 1 != 0, reached: (number >> 1) as u32 },
         22 => Message::Release { job, delay: span },
@@ -151,18 +126,6 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     })
 }
 
-impl Keepalive {
-    fn to_number(self) -> u64 {
-        let timeout = self.timeout.map_or(0, |timeout| timeout.0.min(0xffff));
-        u64::from(self.version) | timeout << 32 | u64::from(self.confirms) << 48
-    }
-
-    fn from_number(number: u64) -> Keepalive {
-        let timeout = Some(Millis(number >> 32 & 0xffff)).filter(|timeout| timeout.0 > 0);
-        Keepalive { version: number as u32, timeout, confirms: number >> 48 & 1 == 1 }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,11 +138,9 @@ mod tests {
     fn all_kinds() -> Vec<Message<'static>> {
         let (job, other, node) = (JOB, JobId::from_bytes([2; 24]), NodeId::from_bytes([7; 20]));
         let extras = Extras::NONE.with(ENDED, b"dropped");
-        let keepalive = Keepalive { version: u32::MAX, timeout: None, confirms: true };
         vec![
             Message::Failures { job, extras: extras.clone() },
             Message::Lease { job, left: Millis(3_600_000) },
-            Message::Keepalive { keepalive, releases: vec![job], claims: vec![(job, true), (other, false)] },
             Message::Probe { follows_policies: true },
             Message::ProbeReply { follows_policies: true, reached: 63 },
             Message::Release { job, delay: Millis(7) },
@@ -199,12 +160,8 @@ mod tests {
             Message::Forward { job, request: 7, command: extras },
             Message::Forwarded { job, request: 7, result: Extras::NONE },
             Message::PermitsExhausted { queue: b"q".into() },
+            Message::PermitUnused { queue: b"q".into() },
             Message::DeletionsStored { until: HybridClock(u64::MAX >> 1), digest: 7 },
-            Message::Keepalive {
-                keepalive: Keepalive { version: 1, timeout: Some(Millis(60_000)), confirms: false },
-                releases: vec![],
-                claims: vec![],
-            },
         ]
     }
 

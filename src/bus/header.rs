@@ -10,7 +10,7 @@
 //! | 14     | 2    | number of gossip entries                                          |
 //! | 16     | 40   | node ID of the sender                                             |
 //! | 56     | 46   | announced address: text, filled up with at least one zero, else 0 |
-//! | 87     | 8    | within those zeros: the instance ID (`instance.rs`), else 0       |
+//! | 87     | 8    | within those zeros: the instance ID (`instance.rs`) or the time (`transit.rs`), else 0 |
 //! | 96     | 6    | within those zeros: [`ClusterMark`](super::ClusterMark), else 0   |
 //! | 102    | 4    | marker of nodes that know more than RC1, else 0                   |
 //! | 106    | 4    | what they know: [`Features`]                                      |
@@ -92,12 +92,12 @@ impl Features {
     pub const KEYS: Features = Features(128);
     /// Understands the messages about failures, long leases, end reasons, outcomes and forwarded commands.
     pub const EXTENSIONS: Features = Features(1024);
-    /// Exchanges claims and keepalives, so that waiting jobs need no timers.
-    pub(crate) const CLAIMS: Features = Features(2048);
+    /// Gives each job one owner, and tells the reason of each end. The bit 2048 belonged to the claims of 0.2 and 0.3.
+    pub(crate) const OWNERSHIP: Features = Features(4096);
     /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.
     pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
     /// What this version announces in any case.
-    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 2048 | 1 << 16);
+    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16);
     /// All that this version knows.
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 

@@ -8,7 +8,7 @@ mod to_static;
 use std::net::IpAddr;
 
 use super::nodes_conf::NodeFlags;
-use crate::types::{Millis, NodeId, Span32};
+use crate::types::{NodeId, Span32};
 pub use table::Message;
 
 /// Most jobs that one NEEDJOBS asks for and one YOURJOBS brings: 100.
@@ -26,17 +26,6 @@ pub enum Durability {
     AfterLog,
     /// Those, and the node table if the step saves it.
     AfterLogAndNodeTable,
-}
-
-/// What two nodes tell each other while one of them relies on the other's claims.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keepalive {
-    /// How many releases the sender has issued to the receiver before, counted from a random start.
-    pub version: u32,
-    /// The sender relies on the receiver, and bears so long a silence; at most 65 seconds.
-    pub timeout: Option<Millis>,
-    /// The sender has heard the receiver within the receiver's timeout.
-    pub confirms: bool,
 }
 
 /// What nodes tell each other about a job by its ID.

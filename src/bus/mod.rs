@@ -32,6 +32,7 @@ mod instance;
 mod link_note;
 mod message;
 mod nodes_conf;
+mod ownership;
 mod policy_changes;
 mod protection;
 mod session;
@@ -39,6 +40,7 @@ mod session;
 mod session_tests;
 #[cfg(test)]
 mod tests;
+mod transit;
 mod words;
 mod writer;
 
@@ -61,6 +63,9 @@ pub use writer::FrameWriter;
 /// The core's own types, which may grow, and the functions that name them.
 pub(crate) mod internal {
     pub use super::decode::{Messages, decode};
-    pub use super::message::{Durability, Keepalive, Message};
+    pub use super::message::{Durability, Message};
+    pub use super::ownership::{Bid, End, EndRange, JobReport};
     pub use super::policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
+    pub use super::transit::TransitClock;
+    pub use crate::types::ownership::{Ownership, Stage, Version};
 }

@@ -11,6 +11,7 @@ use super::link_note::LinkNote;
 use super::message::{MAX_JOBS, Message, kind};
 use super::protection::Protection;
 use super::session::{LinkNonce, Sealer};
+use super::transit;
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{Extras, JobImage, NodeId, UnixMillis};
 
@@ -92,7 +93,7 @@ impl FrameWriter {
         let is_understood = self.speaks(header, Features::BATCH.and(Features::SKIPS));
         if is_understood {
             self.close_batch();
-            self.open_batch(header);
+            self.open_batch(header, UnixMillis(0));
             note.encode(&mut self.buffer);
             self.close_batch();
         }
@@ -113,8 +114,13 @@ impl FrameWriter {
     /// for one message go in several; there must be one.
     #[doc(hidden)]
     pub fn push_message(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
-        // Most messages are of these two kinds, which every peer knows, and follow others of their turn.
-        if self.batch.is_some() && matches!(message, Message::Notice { .. } | Message::ReplJob { .. }) {
+        // Most messages are of these kinds, and follow others of their turn.
+        let is_frequent = match message {
+            Message::Notice { .. } | Message::ReplJob { .. } => true,
+            Message::End { .. } => self.peer_has(Features::OWNERSHIP),
+            _ => false,
+        };
+        if self.batch.is_some() && is_frequent {
             return self.push_to_batch(message, now);
         }
         self.push_any(header, message, now)
@@ -151,7 +157,7 @@ impl FrameWriter {
             }
             _ if message.needs().is_some_and(|feature| !self.peer_has(feature)) => false,
             _ if self.batch.is_some() || self.speaks(header, Features::BATCH) => {
-                self.open_batch(header);
+                self.open_batch(header, now);
                 self.push_to_batch(message, now)
             }
             _ => self.push_frame(header, message, now),
@@ -266,7 +272,7 @@ impl FrameWriter {
         loop {
             let (fitting, others) = rest.split_at(fitting(rest));
             if self.speaks(header, Features::BATCH) {
-                self.open_batch(header);
+                self.open_batch(header, now);
                 batch::encode_your_jobs(fitting, self.peer.unwrap_or_default(), now, &mut self.buffer);
                 self.close_long_batch();
             } else {
@@ -282,10 +288,13 @@ impl FrameWriter {
         }
     }
 
-    fn open_batch(&mut self, header: &Header) {
+    fn open_batch(&mut self, header: &Header, now: UnixMillis) {
         if self.batch.is_none() {
             let envelope = Envelope { message_type: kind::BATCH, count: 0, message_flags: 0 };
             let start = header.encode(envelope, &mut self.buffer);
+            if self.speaks(header, Features::OWNERSHIP) {
+                transit::stamp(&mut self.buffer[start..], now);
+            }
             self.frames += 1;
             self.batch = Some(Batch { start, sealed: self.adds_checksum(header) });
         }

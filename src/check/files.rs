@@ -15,8 +15,8 @@ use super::report::Report;
 use super::segments::{self, Segments};
 use super::{INVALID, Terminal, VALID, bytes, confirmed, say, shown};
 use crate::aof::{
-    Damage, FileHeader, FileKind, FileLayer as _, Format, Framer, HEADER_LEN, LoadError, Loader, Names, Next,
-    Reader, Record, Step, Summary,
+    Damage, Entry, FileHeader, FileKind, FileLayer as _, Format, Framer, HEADER_LEN, LoadError, Loader,
+    Names, Next, OwnerRecord, Reader, Record, Step, Summary,
 };
 use crate::disk::{Lock, OsFiles};
 use crate::types::{UnixMillis, counted};
@@ -103,7 +103,7 @@ pub(super) fn records(
                 damages += 1;
                 Ok(())
             }
-            Piece::Unknown | Piece::Tail(_) => Ok(()),
+            Piece::Owner(_) | Piece::Unknown | Piece::Tail(_) => Ok(()),
         })?;
         return Ok(Some(outcome.map(|_| damages)));
     }
@@ -193,6 +193,7 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
                 report.found.records += 1;
                 report.jobs.apply(&record);
             }
+            Piece::Owner(_) => {}
             Piece::Unknown => report.found.unknown += 1,
             Piece::Damaged(len) => {
                 report.found.add(Damage { file: name.clone(), at, len });
@@ -218,6 +219,7 @@ fn read_file(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
 
 enum Piece<'a> {
     Record(Record<'a>),
+    Owner(OwnerRecord),
     Unknown,
     Damaged(u64),
     Tail(u64),
@@ -233,7 +235,9 @@ fn walk(path: &Path, mut visit: impl FnMut(u64, Piece<'_>) -> io::Result<()>) ->
         match reader.advance() {
             Err(error) => return Ok(Err(error.to_string())),
             Ok(Next::Record { at, record, .. }) => visit(at, Piece::Record(record))?,
-            Ok(Next::Unknown { at, .. }) => visit(at, Piece::Unknown)?,
+            Ok(Next::Unknown { at, .. }) => {
+                visit(at, reader.owner_record().map_or(Piece::Unknown, Piece::Owner))?
+            }
             Ok(Next::Damaged { at, len }) => visit(at, Piece::Damaged(len))?,
             Ok(Next::NeedMore) => drop(reader.fill(|room| file.read(room))?),
             Ok(Next::End { at, tail }) => {
@@ -319,16 +323,18 @@ fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     framer.replace(Framer::new(header.salt, HEADER_LEN as u64));
     bytes.extend_from_slice(&header.encode_as(major));
     let outcome = walk(path, |_, piece| {
-        let Piece::Record(record) = piece else {
-            unknown += u64::from(matches!(piece, Piece::Unknown));
-            return Ok(());
+        let entry = match piece {
+            Piece::Record(Record::End { .. }) => return Ok(()),
+            Piece::Record(record) => Entry::Record(record),
+            Piece::Owner(owner) => Entry::Owner(owner),
+            piece => {
+                unknown += u64::from(matches!(piece, Piece::Unknown));
+                return Ok(());
+            }
         };
-        if matches!(record, Record::End { .. }) {
-            return Ok(());
-        }
         payload.clear();
-        record.encode(&mut payload);
-        framer.as_mut().expect("it was just put there").frame(record.kind(), &payload, &mut bytes);
+        let kind = entry.encode(&mut payload);
+        framer.as_mut().expect("it was just put there").frame(kind, &payload, &mut bytes);
         records += 1;
         if bytes.len() > 1 << 20 {
             written = append(&mut layer, &file, written, &mut bytes)?;

@@ -96,8 +96,8 @@ pub struct JobContext {
     grace: Duration,
     result: Option<Vec<u8>>,
     successor: Option<Successor>,
-    /// Whether the handler was told [`Aborted::Shutdown`].
-    was_interrupted: AtomicBool,
+    /// Whether the handler was told [`Aborted::Shutdown`]. Boxed, so that the type stays `Freeze`.
+    was_interrupted: Box<AtomicBool>,
 }
 
 impl JobContext {
@@ -109,7 +109,7 @@ impl JobContext {
             grace,
             result: None,
             successor: None,
-            was_interrupted: AtomicBool::new(false),
+            was_interrupted: Box::default(),
         }
     }
 

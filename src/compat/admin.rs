@@ -76,8 +76,8 @@ impl<'a> InfoSource<'a> {
             bus: self.bus,
             commands: self.commands.clone(),
             memory_parts: None,
-            spill: None,
             unmet_seeds: None,
+            spill: None,
         }
     }
 }

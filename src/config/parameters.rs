@@ -299,6 +299,10 @@ parameters! {
         DefaultReplicateMin = "default-replicate-min", default_replicate_min: u16 = 2, AtRunTime,
             in 1..=u64::from(DEFAULT_REPLICATE_MAX);
 
+        /// Take over the waiting jobs of a node as soon as it has stopped, refuses connections or has failed.
+        /// A job that it delivered in its last second may then run twice. With "no", its jobs wait for their RETRY time.
+        ClusterFastTakeover = "cluster-fast-takeover", cluster_fast_takeover: bool = true, AtRunTime;
+
         /// Close a bus link when this many bytes wait to be sent on it; 0 means no limit.
         /// The node reconnects and resends missing replicas.
         ClusterLinkSendbufLimit = "cluster-link-sendbuf-limit", cluster_link_sendbuf_limit: ByteSize =

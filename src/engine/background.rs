@@ -74,6 +74,11 @@ const ALL: &[Work] = &[
     },
 ];
 
+/// The kind of work that must go on first, and when.
+fn next_work(engine: &Engine) -> Option<(UnixMillis, &'static str)> {
+    ALL.iter().filter_map(|work| Some(((work.next)(engine)?, work.name))).min()
+}
+
 impl Engine {
     /// Does the background work that is due.
     pub(crate) fn work_in_background(&mut self, out: &mut Effects) {
@@ -92,17 +97,12 @@ impl Engine {
 
     /// Finds out anew when background work must go on.
     pub(crate) fn plan_work(&mut self) {
-        self.store.rt.work_at = self.next_work().map_or(UnixMillis::NEVER, |(at, _)| at);
-    }
-
-    /// The kind of work that must go on first, and when.
-    fn next_work(&self) -> Option<(UnixMillis, &'static str)> {
-        ALL.iter().filter_map(|work| Some(((work.next)(self)?, work.name))).min()
+        self.store.rt.work_at = next_work(self).map_or(UnixMillis::NEVER, |(at, _)| at);
     }
 
     /// Looks whether there is work that was not announced.
     pub(crate) fn audit_work(&self) -> Result<(), String> {
-        match self.next_work() {
+        match next_work(self) {
             Some((at, name)) if at.max(self.store.rt.now) < self.store.rt.work_at => {
                 Err(format!("{name}: due at {at:?}, but the engine looks at {:?}", self.store.rt.work_at))
             }

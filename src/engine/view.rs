@@ -1,6 +1,6 @@
 //! What the shell may look at between two steps, without a request: queues in pieces, one queue, one job, the members.
 
-use crate::aof::Record;
+use crate::aof::{Entry, Record};
 use crate::bus::NodesConf;
 use crate::bus::internal::Message;
 use crate::engine::admission::unique::KeyTotals;
@@ -29,7 +29,7 @@ impl Engine {
         let end = from.saturating_add(slots).min(self.store.queues.slots());
         for slot in from..end {
             if let Some((id, queue)) = self.store.queues.slot(slot) {
-                see(self.facts_of(id, queue));
+                see(facts_of(&self.store, id, queue));
             }
         }
         (end < self.store.queues.slots()).then_some(end)
@@ -38,7 +38,7 @@ impl Engine {
     /// One queue; `None` if it does not exist.
     pub fn queue_facts(&self, name: &[u8]) -> Option<QueueFacts> {
         let (id, queue) = self.store.queues.find_queue(name)?;
-        Some(self.facts_of(id, queue))
+        Some(facts_of(&self.store, id, queue))
     }
 
     /// The next jobs of a queue, at most `count`, in the order of QPEEK.
@@ -71,23 +71,6 @@ impl Engine {
     /// Whether this node is leaving its cluster.
     pub fn is_leaving(&self) -> bool {
         self.store.nodes.is_leaving()
-    }
-
-    fn facts_of(&self, id: QueueId, queue: &Queue) -> QueueFacts {
-        QueueFacts {
-            name: self.store.queues.name(id).into(),
-            len: queue.len() as u64,
-            blocked: queue.line.len(),
-            jobs_in: queue.jobs_in,
-            jobs_out: queue.jobs_out,
-            in_flight: self.store.queues.in_flight(id),
-            moved: queue.moved(),
-            oldest: self.store.oldest_in(queue),
-            pause: self.store.policy(id).pause,
-            ended: queue.ended(),
-            holdups: queue.holdups(),
-            comings: queue.comings(),
-        }
     }
 
     /// How many jobs with keys were added here since the start, and how often they were there already.
@@ -126,7 +109,16 @@ impl Engine {
     ///
     /// A job that exists from the first call to the last is shown exactly once. The steps in between write records of
     /// what they change.
-    pub fn walk(&self, walk: Walk, slots: usize, show: impl FnMut(&Record<'_>)) -> Walk {
+    pub fn walk(&self, walk: Walk, slots: usize, mut show: impl FnMut(&Record<'_>)) -> Walk {
+        self.walk_entries(walk, slots, |entry| {
+            if let Entry::Record(record) = entry {
+                show(record)
+            }
+        })
+    }
+
+    /// The same with the records of owners, which a rewrite needs too.
+    pub fn walk_entries(&self, walk: Walk, slots: usize, show: impl FnMut(&Entry<'_>)) -> Walk {
         self.store.walk(walk, slots, show)
     }
 
@@ -197,6 +189,15 @@ impl Engine {
         self.store.restore(record)
     }
 
+    /// The same for a record of any kind.
+    #[inline]
+    pub fn restore_entry(&mut self, entry: Entry<'_>) {
+        match entry {
+            Entry::Record(record) => self.store.restore(record),
+            Entry::Owner(owner) => self.store.restore_owner(&owner),
+        }
+    }
+
     /// The tenants that limit connections, with their limits.
     pub fn connection_limits(&self) -> impl Iterator<Item = (&[u8], u32)> {
         self.store.connection_limits()
@@ -211,6 +212,23 @@ impl Engine {
     /// permissions and quotas depend.
     pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
         self.store.set_queue_of_outcome(id, queue);
+    }
+}
+
+fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
+    QueueFacts {
+        name: store.queues.name(id).into(),
+        len: queue.len() as u64,
+        blocked: queue.line.len(),
+        jobs_in: queue.jobs_in,
+        jobs_out: queue.jobs_out,
+        in_flight: store.queues.in_flight(id),
+        moved: queue.moved(),
+        oldest: store.oldest_in(queue),
+        pause: store.policy(id).pause,
+        ended: queue.ended(),
+        holdups: queue.holdups(),
+        comings: queue.comings(),
     }
 }
 

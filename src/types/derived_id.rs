@@ -54,6 +54,13 @@ impl JobId {
 }
 
 impl JobId {
+    /// The same derived ID for a job that is delivered at most once.
+    pub(crate) fn at_most_once(self) -> JobId {
+        let mut bytes = *self.bytes();
+        bytes[23] &= !1;
+        JobId::from_bytes(bytes)
+    }
+
     /// False if the ID is random. Those that are computed tell the longest time to live.
     pub(crate) fn may_be_derived(&self) -> bool {
         self.ttl_minutes() | 1 == u16::MAX

@@ -48,6 +48,23 @@ reasons! {
     Unanswered = "unanswered",
 }
 
+impl EndReason {
+    /// The number of a reason on the bus and in files: its place in the list, counted from 1. An unknown one is 0.
+    #[inline]
+    pub(crate) fn code(reason: Option<EndReason>) -> u8 {
+        reason.map_or(0, |reason| reason as u8 + 1)
+    }
+
+    pub(crate) fn of_word(word: &[u8]) -> Option<EndReason> {
+        EndReason::ALL.iter().copied().find(|why| why.word().as_bytes() == word)
+    }
+
+    #[inline]
+    pub(crate) fn from_code(code: u8) -> Option<EndReason> {
+        EndReason::ALL.get(usize::from(code).wrapping_sub(1)).copied()
+    }
+}
+
 /// How many jobs have ended, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ended([u64; EndReason::ALL.len()]);

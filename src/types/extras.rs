@@ -173,6 +173,8 @@ pub const ROWS: &[ExtraRow] = &[
 pub const PRIORITY: Tag = Tag(23);
 /// For how long the job's ID must be remembered after its end, since the THEN that added it may be repeated.
 pub(crate) const REPEATABLE: Tag = Tag(40);
+/// In a message only: what the sender of a replica knows of the job's owner.
+pub(crate) const OWNERSHIP: Tag = Tag(41);
 /// The name of the job's group.
 pub const GROUP: Tag = Tag(24);
 /// Most bytes of that name.
@@ -213,6 +215,10 @@ pub(crate) const TIMEOUTS: Tag = Tag(30);
 pub(crate) const FIRST_DELAY: Tag = Tag(31);
 /// Of a dead letter: the RETRY that its job had of its own, for its redrive.
 pub(crate) const FIRST_RETRY: Tag = Tag(32);
+/// Of a dead letter: the TTL of its job, if that was longer than its queue's.
+pub(crate) const FIRST_TTL: Tag = Tag(42);
+/// Of a dead letter: its job had [`STAYS`].
+pub(crate) const STAYED: Tag = Tag(43);
 /// Of a dead letter that was moved to another queue than its own, and is a live job there: the queue it died in.
 pub(crate) const DIED_IN: Tag = Tag(33);
 /// Of a job for a topic: the bound queues with a `ttl` of their own, and that time.

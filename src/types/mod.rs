@@ -25,6 +25,7 @@ pub mod limits;
 #[cfg(feature = "server")]
 mod memory_parts;
 mod node;
+pub(crate) mod ownership;
 pub(crate) mod policy;
 #[cfg(any(feature = "server", feature = "tools"))]
 pub(crate) mod quoting;

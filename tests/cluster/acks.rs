@@ -17,7 +17,7 @@ fn an_acknowledged_job_is_forgotten_everywhere_by_six_messages() {
         net.run(Millis(20));
         assert_eq!(net.jobs(), 0);
         let count = |name| net.delivered.get(name).copied().unwrap_or(0);
-        assert_eq!((count("SETACK"), count("GOTACK"), count("DELJOB")), (2, 2, 2));
+        assert_eq!((count("END"), count("STORED"), count("SETTLED")), (2, 2, 2));
         assert_eq!(net.say(place, &format!("ACKJOB {job}")), ":0");
         net.run(Millis(20));
         assert_eq!(net.jobs(), 0, "an acknowledgement of what is gone leaves nothing behind");

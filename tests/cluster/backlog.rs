@@ -1,13 +1,9 @@
 //! Waiting jobs cost nothing, and fail over as promptly as by their own timers (docs/internals/protocol/jobs.md).
 
-use disque::bus::Features;
 use disque::internals::{Message, Request};
 use disque::types::Millis;
 
-use crate::net::{Net, Place, id};
-
-/// The features of the last release without claims.
-const WITHOUT_CLAIMS: Features = Features::from_bits(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024);
+use crate::net::{LEGACY, Net, Place, id};
 
 /// Three nodes with append-only files.
 fn cluster() -> Net {
@@ -48,21 +44,26 @@ fn queued_at(net: &mut Net, place: Place) -> usize {
     net.say(place, "QLEN q")[1..].parse().expect("a length")
 }
 
-/// A backlog at node 0 whose replicas are dormant. `phase` shifts the present against the keepalives.
+/// A backlog at node 0. `phase` shifts the present against the pings.
 fn settled(retry: u64, phase: u64) -> (Net, Vec<String>) {
     let mut net = cluster();
     let jobs = add_jobs(&mut net, 0, 8, &format!("RETRY {retry}"));
     net.run(Millis(3 * retry * 1000 + phase * retry * 190));
     assert_eq!(cost(&mut net, Millis(2 * retry * 1000)).1, 0);
-    assert!(!net.delivered.contains_key("WILLQUEUE"), "{:?}", net.delivered);
+    assert!(!net.delivered.contains_key("BID"), "{:?}", net.delivered);
     (net, jobs)
 }
 
 /// After `fault`, the other nodes queue every job within the retry time and the jitter, and then agree on one node for each.
 fn assert_failover(what: &str, fault: impl Fn(&mut Net, &[String])) {
+    assert_failover_after(what, 0, fault);
+}
+
+/// The same for a fault that takes so many milliseconds to notice.
+fn assert_failover_after(what: &str, notice: u64, fault: impl Fn(&mut Net, &[String])) {
     for (retry, phase) in [1, 5].into_iter().flat_map(|retry| (0..4).map(move |phase| (retry, phase))) {
         let (mut net, jobs) = settled(retry, phase);
-        let bound = net.now + Millis(retry * 1000 + 500 + 5);
+        let bound = net.now + Millis(notice + retry * 1000 + 500 + 5);
         fault(&mut net, &jobs);
         net.run(bound.since(net.now));
         let others = 1..net.nodes.len();
@@ -79,9 +80,7 @@ fn assert_failover(what: &str, fault: impl Fn(&mut Net, &[String])) {
 }
 
 fn lose_releases(net: &mut Net) {
-    net.lose = Some(Box::new(
-        |_, _, message| matches!(message, Message::Keepalive { releases, .. } if !releases.is_empty()),
-    ));
+    net.lose = Some(Box::new(|_, _, message| matches!(message, Message::Holders { .. })));
 }
 
 #[test]
@@ -121,34 +120,31 @@ fn jobs_that_wait_for_other_reasons_are_quiet_too() {
 }
 
 #[test]
-fn replicas_in_a_paused_queue_without_a_primary_are_quiet_until_the_pause_ends() {
+fn jobs_that_are_taken_over_in_a_paused_queue_are_quiet() {
     let (mut net, jobs) = settled(2, 0);
     net.say(0, "PAUSE q in bcast");
     net.run(Millis(10));
     net.kill(0);
     net.run(Millis(30_000));
     cost(&mut net, Millis(10_000));
-    assert!(!net.delivered.contains_key("WILLQUEUE"), "{:?}", net.delivered);
-    assert_eq!(queued_at(&mut net, 1) + queued_at(&mut net, 2), 0);
-    net.say(1, "PAUSE q none bcast");
-    net.run(Millis(2_510));
-    assert_eq!(queued_at(&mut net, 1) + queued_at(&mut net, 2), jobs.len());
-}
-
-#[test]
-fn a_backlog_is_claimed_in_batches_before_any_replica_asks() {
-    let mut net = cluster();
-    add_jobs(&mut net, 0, 60, "RETRY 10");
-    assert_eq!(cost(&mut net, Millis(15_000)).1, 0);
-    assert!(
-        !net.delivered.contains_key("WILLQUEUE") && net.delivered["KEEPALIVE"] < 60,
-        "{:?}",
-        net.delivered
+    assert!(!net.delivered.contains_key("BID"), "{:?}", net.delivered);
+    assert_eq!(
+        queued_at(&mut net, 1) + queued_at(&mut net, 2),
+        jobs.len(),
+        "they were in their queue before the pause"
     );
 }
 
 #[test]
-fn jobs_that_end_early_cost_no_claims_and_keepalives_end_with_the_backlog() {
+fn a_backlog_costs_no_message_per_job() {
+    let mut net = cluster();
+    add_jobs(&mut net, 0, 60, "RETRY 10");
+    assert_eq!(cost(&mut net, Millis(9_000)).1, 0);
+    assert!(["BID", "STATE"].iter().all(|name| !net.delivered.contains_key(name)), "{:?}", net.delivered);
+}
+
+#[test]
+fn jobs_that_end_early_cost_no_announcement() {
     let (mut net, jobs) = settled(5, 0);
     assert_eq!(net.say(1, &format!("ACKJOB {}", jobs.join(" "))), ":8");
     net.run(Millis(10_000));
@@ -159,14 +155,14 @@ fn jobs_that_end_early_cost_no_claims_and_keepalives_end_with_the_backlog() {
         net.say(0, &format!("ACKJOB {job}"));
     }
     net.run(Millis(20_000));
-    assert_eq!((net.jobs(), net.delivered.get("KEEPALIVE")), (0, None));
+    assert_eq!((net.jobs(), net.delivered.get("STATE")), (0, None));
 }
 
 #[test]
-fn an_older_holder_keeps_asking_and_its_primary_is_watched_by_timers() {
+fn an_older_holder_keeps_asking_and_its_owner_is_watched_by_timers() {
     for old in 0..3 {
         let mut net = cluster();
-        net.turn_old(old, WITHOUT_CLAIMS);
+        net.turn_old(old, LEGACY);
         let jobs = add_jobs(&mut net, 0, 4, "RETRY 2");
         net.run(Millis(10_000));
         assert_eq!(cost(&mut net, Millis(10_000)).1, 0, "unchanged counters are not logged");
@@ -179,7 +175,7 @@ fn an_older_holder_keeps_asking_and_its_primary_is_watched_by_timers() {
 }
 
 #[test]
-fn replicas_take_over_in_time_from_a_primary_that_is_gone() {
+fn replicas_take_over_in_time_from_an_owner_that_is_gone() {
     assert_failover("crash", |net, _| net.kill(0));
     assert_failover("stall", |net, _| net.freeze(0));
     assert_failover("restart without a file", |net, _| {
@@ -187,36 +183,38 @@ fn replicas_take_over_in_time_from_a_primary_that_is_gone() {
         net.restart(0);
     });
     assert_failover("forgotten", |net, _| (1..3).for_each(|place| net.forget(place, id(1))));
-    assert_failover("it forgets the others", |net, _| (2..4).for_each(|node| net.forget(0, id(node))));
+    assert_failover_after("it forgets the others", 15_500, |net, _| {
+        (2..4).for_each(|node| net.forget(0, id(node)))
+    });
 }
 
 #[test]
 fn replicas_take_over_in_time_in_a_partition_of_either_direction() {
-    assert_failover("from the primary", |net, _| (1..3).for_each(|place| net.cut(0, place)));
-    // The primary hears no QUEUED, and so does not defend its jobs.
-    assert_failover("to the primary", |net, _| (1..3).for_each(|place| net.cut(place, 0)));
+    assert_failover("from the owner", |net, _| (1..3).for_each(|place| net.cut(0, place)));
+    // The owner hears no bid, and so does not defend its jobs.
+    assert_failover_after("to the owner", 1000, |net, _| (1..3).for_each(|place| net.cut(place, 0)));
 }
 
 #[test]
-fn replicas_take_over_in_time_from_a_primary_that_drops_its_jobs() {
+fn replicas_take_over_in_time_from_an_owner_that_drops_its_jobs() {
     let delete = |net: &mut Net, jobs: &[String]| {
         // A new replica would let node 0 win the jobs back.
         net.set_disk_failing(0, true);
         assert_eq!(net.say(0, &format!("DELJOB {}", jobs.join(" "))), ":8");
     };
     assert_failover("DELJOB", delete);
-    assert_failover("DELJOB, and the release is lost", |net, jobs| {
+    assert_failover_after("DELJOB, and the release is lost", 6000, |net, jobs| {
         lose_releases(net);
         delete(net, jobs);
     });
-    assert_failover("flush", |net, _| {
+    assert_failover_after("flush", 6000, |net, _| {
         net.set_disk_failing(0, true);
         net.request(0, Request::FlushAll);
     });
 }
 
 #[test]
-fn a_claimed_job_returns_when_its_worker_dies_and_not_before() {
+fn a_job_of_a_backlog_returns_when_its_worker_dies_and_not_before() {
     for (retry, place) in [(1, 0), (1, 1), (5, 0), (5, 2)] {
         let (mut net, jobs) = settled(retry, 0);
         let job = net.take(place, "q").expect("a job");
@@ -228,7 +226,7 @@ fn a_claimed_job_returns_when_its_worker_dies_and_not_before() {
 }
 
 #[test]
-fn a_job_that_moves_between_holders_fails_over_from_its_last_primary() {
+fn a_job_that_moves_between_holders_fails_over_from_its_last_owner() {
     for loses in [false, true] {
         let mut net = cluster();
         let job = add_jobs(&mut net, 0, 1, "RETRY 2").remove(0);
@@ -250,7 +248,7 @@ fn a_job_that_moves_between_holders_fails_over_from_its_last_primary() {
 }
 
 #[test]
-fn a_drained_backlog_is_claimed_by_its_new_primaries() {
+fn a_drained_backlog_is_quiet_at_its_new_owners() {
     let mut net = Net::cluster(4);
     let jobs = add_jobs(&mut net, 0, 8, "RETRY 2");
     net.run(Millis(8_000));
@@ -258,7 +256,7 @@ fn a_drained_backlog_is_claimed_by_its_new_primaries() {
     net.run_until(Millis(20_000), |net| net.nodes[0].engine.job_count() == 0).expect("it is drained");
     net.run(Millis(8_000));
     cost(&mut net, Millis(8_000));
-    assert!(!net.delivered.contains_key("WILLQUEUE"), "{:?}", net.delivered);
+    assert!(!net.delivered.contains_key("BID"), "{:?}", net.delivered);
     assert_eq!((1..4).map(|place| queued_at(&mut net, place)).sum::<usize>(), jobs.len());
 }
 
@@ -273,17 +271,13 @@ fn a_job_whose_delay_ends_during_a_restart_is_queued_at_one_node() {
 }
 
 #[test]
-fn a_restart_requeues_in_order_at_a_pace_and_counts_no_delivery() {
+fn a_restart_requeues_in_order_and_counts_no_delivery() {
     for (restarted, retry) in [(&[0][..], 300), (&[0][..], 2), (&[1, 2, 0][..], 5)] {
         let mut net = cluster();
         let jobs = add_jobs(&mut net, 0, if retry == 300 { 120 } else { 10 }, &format!("RETRY {retry}"));
         net.run(Millis(12_000));
         restarted.iter().for_each(|place| net.kill(*place));
         let again = restarted.iter().map(|place| net.restart_from_file(*place)).last().expect("a node");
-        if retry == 300 {
-            net.run(Millis(3_000));
-            assert_eq!(queued_at(&mut net, again), 100, "a hundred in each millisecond");
-        }
         net.run(Millis(4_000));
         assert_eq!(queued_at(&mut net, again), jobs.len(), "RETRY {retry}");
         for job in &jobs[..10] {

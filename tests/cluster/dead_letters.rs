@@ -298,7 +298,7 @@ fn success_withdraws_the_letter_of_an_at_most_once_job_on_its_way_to_another_nod
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     bury(&mut net, 0, &job);
     let worker = net.tell(1, "GETJOB TIMEOUT 500 FROM q.dead");
-    net.run_until(Millis(400), |net| net.nodes[0].engine.job_count() == 0).expect("the letter travels");
+    net.run_until(Millis(400), |net| net.nodes[1].engine.job_count() == 1).expect("the letter travels");
     net.say(1, &format!("ACKJOB {job}"));
     assert_eq!(net.await_answer(1, worker, Millis(1000)).as_deref(), Some("*-1"));
 }

@@ -172,7 +172,7 @@ fn others_are_told_to_forget_only_what_this_node_will_not_remember_as_pending() 
     net.run(Millis(1_000));
     net.say(0, &format!("ACKJOB {job}"));
     net.run(Millis(1_000));
-    assert_eq!(net.nodes[0].confirmed, [("DELJOB", Hold::Policy)]);
+    assert_eq!(net.nodes[0].confirmed, [("SETTLED", Hold::Policy)]);
 }
 
 /// Found by the simulated cluster: a node made a copy elsewhere, lost power before it had stored where, and let the job be

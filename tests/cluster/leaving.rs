@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use disque::bus::Notice;
-use disque::internals::Message;
+use disque::internals::{Control, Message};
 use disque::types::{JobId, Millis};
 
 use crate::net::{Net, Place};
@@ -273,6 +273,7 @@ fn a_job_that_stays_at_a_leaving_node_finds_its_worker() {
 fn a_copy_that_a_leaving_node_has_removed_is_not_promised_to_the_producer() {
     let mut net = Net::cluster(3);
     net.cut_link(0, 2);
+    net.cut_link(2, 0);
     let client = net.tell(0, "ADDJOB q hello 10000 REPLICATE 3 RETRY 60");
     net.run(Millis(100));
     leave(&mut net, 1).expect("both others have the job");
@@ -311,6 +312,7 @@ fn a_job_that_comes_back_to_a_node_that_left_is_acknowledged_at_its_taker() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 600");
     net.run(Millis(50));
     assert_eq!(net.take(1, "q"), Some(job.clone()));
+    (0..3).for_each(|place| net.control(place, Control::FastTakeover(false)));
     // Node 1 does not hear that node 2 takes the copy of node 0.
     net.cut(0, 1);
     net.cut(1, 2);

@@ -2,7 +2,7 @@
 
 use disque::types::Millis;
 
-use crate::net::{Net, Place};
+use crate::net::{LEGACY, Net, Place};
 use crate::talk::job_in;
 
 /// Messages by which jobs found their workers, and jobs that came from other nodes, over all nodes.
@@ -220,8 +220,9 @@ fn a_meeting_point_that_had_forgotten_a_node_hears_of_its_workers_at_once() {
 }
 
 #[test]
-fn a_job_that_arrives_behind_its_nack_keeps_its_pause() {
+fn a_job_that_arrives_at_an_older_node_behind_its_nack_keeps_its_pause() {
     let mut net = Net::cluster(2);
+    net.turn_old(1, LEGACY);
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");
     assert_eq!(net.take(0, "q"), Some(job.clone()));
     let worker = net.tell(1, "GETJOB FROM q");

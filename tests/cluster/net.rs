@@ -13,13 +13,18 @@ use disque::engine::{
     Requeueing, Seed, SendTo, Via,
 };
 use disque::internals::{
-    Control, Effect, Effects, Engine, Input, Message, Reply, Request, apply_changes, decode,
+    Control, Effect, Effects, Engine, Entry, Input, Message, OwnerRecord, Reply, Request, apply_changes,
+    decode,
 };
 use disque::types::{JobId, Millis, NodeId, UnixMillis};
 
 use crate::talk;
 
 pub const START: UnixMillis = UnixMillis(1_800_000_000_000);
+/// The features of version 0.3 that this one knows.
+pub const LEGACY: Features = Features::from_bits(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024);
+/// The feature bit that no older node knows.
+const OWNERSHIP: u32 = 4096;
 const LATENCY: Millis = Millis(1);
 
 /// A node of the test, by its place in the list.
@@ -34,6 +39,7 @@ pub struct Node {
     /// Others reach it there as well.
     pub hears_there: bool,
     pub up: bool,
+    is_killed: bool,
     /// What it stored last.
     pub disk: NodesConf,
     /// What `Stored::replacements` said when it was written.
@@ -87,6 +93,7 @@ struct Wire {
 enum Event {
     Up { place: Place, link: LinkId },
     Down { place: Place, link: LinkId },
+    Refused { place: Place, link: LinkId },
     Frame { to: Place, via: Via, bytes: Vec<u8> },
 }
 
@@ -159,6 +166,7 @@ impl Net {
             speaks_from: None,
             hears_there: false,
             up: true,
+            is_killed: false,
             disk,
             replacements: 0,
             saves: 0,
@@ -183,7 +191,7 @@ impl Net {
 
     /// The process ends, as if killed: connections break, the machine goes on.
     pub fn kill(&mut self, place: Place) {
-        self.nodes[place].up = false;
+        (self.nodes[place].up, self.nodes[place].is_killed) = (false, true);
         for wire in std::mem::take(&mut self.wires) {
             if wire.to == place {
                 self.schedule(Event::Down { place: wire.from, link: wire.link });
@@ -191,6 +199,12 @@ impl Net {
                 self.wires.push(wire);
             }
         }
+    }
+
+    /// The process shuts down in order.
+    pub fn stop(&mut self, place: Place) {
+        self.control(place, Control::Shutdown);
+        self.kill(place);
     }
 
     /// The process stands still: its connections stay, but nobody reads or writes. What comes for it is lost.
@@ -217,9 +231,9 @@ impl Net {
         let (now, engine) = (self.now, &mut self.nodes[place].engine);
         let mut nodes = Vec::new();
         for (kind, payload) in &file {
-            engine.restore(
-                Record::decode(*kind, payload, &mut nodes).expect("a record").expect("a known kind"),
-            );
+            let record = Record::decode(*kind, payload, &mut nodes).expect("a record").map(Entry::Record);
+            let owner = || OwnerRecord::decode(*kind, payload).map(Entry::Owner);
+            engine.restore_entry(record.or_else(owner).expect("a known kind"));
         }
         engine.finish_restore(now, Requeueing::Own);
         place
@@ -315,6 +329,7 @@ impl Net {
             match entry.remove() {
                 Event::Up { place, link } => self.step(place, Input::LinkUp { link }),
                 Event::Down { place, link } => self.step(place, Input::LinkDown { link }),
+                Event::Refused { place, link } => self.step(place, Input::LinkRefused { link }),
                 Event::Frame { to, via, bytes } => self.receive(to, via, &bytes),
             }
         }
@@ -326,6 +341,9 @@ impl Net {
         let (mut header, messages) = decode(bytes, now).expect("nodes send frames that can be read");
         if self.nodes[to].rc1 {
             header.features = None;
+        }
+        if self.nodes[to].old.is_some() {
+            header.features = header.features.map(|told| Features::from_bits(told.bits() & !OWNERSHIP));
         }
         let mut notices = Vec::new();
         for message in messages {
@@ -404,7 +422,7 @@ impl Net {
                 Effect::CloseLink { link } => {
                     self.wires.retain(|wire| wire.from != place || wire.link != *link);
                     self.events.retain(|_, event| {
-                        !matches!(event, Event::Up { place: p, link: l } | Event::Down { place: p, link: l }
+                        !matches!(event, Event::Up { place: p, link: l } | Event::Down { place: p, link: l } | Event::Refused { place: p, link: l }
                             if *p == place && l == link)
                     });
                 }
@@ -439,7 +457,20 @@ impl Net {
             node.up && ips.contains(&Some(address.ip())) && node.settings.bus_port == address.port()
         };
         let Some(to) = self.nodes.iter().position(is_there) else {
-            return self.schedule(Event::Down { place: from, link });
+            let is_killed = |(to, node): (Place, &Node)| {
+                node.is_killed && node.ip == address.ip() && !self.cuts.contains(&(from, to))
+            };
+            let is_refused = self
+                .nodes
+                .iter()
+                .enumerate()
+                .rfind(|(_, node)| node.ip == address.ip())
+                .is_some_and(is_killed);
+            return self.schedule(if is_refused {
+                Event::Refused { place: from, link }
+            } else {
+                Event::Down { place: from, link }
+            });
         };
         if self.cuts.contains(&(from, to)) || self.cuts.contains(&(to, from)) {
             return;
@@ -468,7 +499,7 @@ impl Net {
                 .find(|wire| wire.to == sender && wire.peer_link == link)
                 .map(|wire| &self.nodes[wire.from])
                 .filter(|node| !node.rc1)
-                .and_then(|node| node.engine.header().features),
+                .and_then(|node| node.old.or(node.engine.header().features)),
         });
         if self.nodes[sender].rc1 {
             header = Header { features: None, ip: None, bus_port: None, ..header };

@@ -148,7 +148,7 @@ fn a_node_that_has_lost_an_acknowledgement_is_told_again() {
     let told = Rc::new(Cell::new(false));
     let seen = Rc::clone(&told);
     net.lose = Some(Box::new(move |_, to, message| {
-        seen.set(seen.get() || (to == again && message.name() == "SETACK"));
+        seen.set(seen.get() || (to == again && message.name() == "END"));
         false
     }));
     net.run(Millis(900));

@@ -217,7 +217,7 @@ fn workers_behind_a_rate_limit_cause_few_messages_and_wake_ups() {
         (0..QUEUES).map(|number| net.tell(0, &format!("GETJOB FROM slow.{number}"))).collect();
     net.run(Millis(60_000));
     let messages = messages_in_a_minute(&mut net, "MATCH");
-    assert!((1..=10 * QUEUES).contains(&messages), "{messages}");
+    assert!(messages <= 10 * QUEUES, "{messages}");
     let mut turns = 0;
     net.run_until(Millis(5000), |_| {
         turns += 1;

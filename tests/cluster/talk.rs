@@ -1,8 +1,8 @@
 //! Clients of the nodes: commands as people type them, replies as text.
 
 use disque::command::reply::ReplyContext;
-use disque::engine::ClientId;
-use disque::internals::{self, CommandTable, Control, Effects, Input, Reply, Runs, encode_reply};
+use disque::engine::{ClientId, Wait};
+use disque::internals::{self, CommandTable, Control, Effects, Input, Reply, Request, Runs, encode_reply};
 use disque::resp::{Next, Output, Protocol, RequestReader};
 use disque::types::Millis;
 
@@ -32,6 +32,16 @@ impl Net {
 
     /// The same for a command that may have wrong arguments.
     pub fn try_to_tell(&mut self, place: Place, line: &str) -> Result<ClientId, String> {
+        self.submit(place, line, false)
+    }
+
+    /// A command as EXEC runs it, and its answer.
+    pub fn say_in_transaction(&mut self, place: Place, line: &str) -> String {
+        let client = self.submit(place, line, true).expect("the arguments are right");
+        self.answer(place, client).expect("a transaction does not wait")
+    }
+
+    fn submit(&mut self, place: Place, line: &str, is_in_transaction: bool) -> Result<ClientId, String> {
         // A last argument in quotes may have blanks.
         let (plain, quoted) = line.strip_suffix('"').and_then(|line| line.split_once(" \"")).unzip();
         let words: Vec<&[u8]> = plain.unwrap_or(line).split(' ').chain(quoted).map(str::as_bytes).collect();
@@ -46,8 +56,13 @@ impl Net {
         let args = reader.args(&bytes);
         let spec = internals::resolve(&CommandTable::new(), &args).expect("the command exists");
         let Runs::InEngine(parse) = spec.runs else { panic!("{line} runs in the shell") };
-        let request =
+        let mut request =
             parse(args).map_err(|error| String::from_utf8_lossy(error.text().as_ref()).into_owned())?;
+        if let Request::GetJob(fetch) = &mut request
+            && is_in_transaction
+        {
+            fetch.wait = Wait::No;
+        }
         let client = self.new_client();
         self.step(place, Input::Request { client, request });
         Ok(client)

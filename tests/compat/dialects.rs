@@ -281,7 +281,7 @@ fn a_message_that_cannot_be_read_ends_its_batch_but_not_the_link() {
         (5, entry[..24].to_vec(), BatchFault::Cut),
         (0, vec![0; 40], BatchFault::Kind),
         (16, vec![16; 40], BatchFault::Kind),
-        (21, vec![21; 40], BatchFault::Kind),
+        (30, vec![30; 40], BatchFault::Kind),
         (31, vec![31, 0x80, 1, 5, 0, 0, 0, 1, 2, 3, 4], BatchFault::Cut),
         (6, with_id(6, &[0xff; 10]), BatchFault::Number),
         (6, with_id(6, &[0xff; 9]), BatchFault::Cut),
@@ -360,7 +360,7 @@ fn a_batch_is_laid_out_as_documented() {
     expected.extend_from_slice(&[7; 20]);
     assert_eq!(frame[BODY..], expected);
     assert_eq!(frame[12..14], [0, 16]);
-    assert_eq!(frame[102..110], *b"DqF1\0\x01\x0c\xf7");
+    assert_eq!(frame[102..110], *b"DqF1\0\x01\x14\xf7");
 }
 
 fn sealed_frames() -> Vec<Vec<u8>> {

@@ -30,7 +30,8 @@ fn layer_of(path: &str) -> Option<usize> {
 /// The paths below the engine's root that a line names, however they are written.
 fn engine_paths(file: &str, line: &str) -> Vec<String> {
     let depth = file.trim_end_matches("/mod.rs").split('/').count();
-    let line = line.replace("pub(in crate::engine)", "").replace(&"super::".repeat(depth), "crate::engine::");
+    // A visibility names a module around the item, and uses nothing.
+    let line = line.replace("pub(in crate::engine", "").replace(&"super::".repeat(depth), "crate::engine::");
     line.split("crate::engine::").skip(1).map(str::to_owned).collect()
 }
 
@@ -38,6 +39,10 @@ fn engine_paths(file: &str, line: &str) -> Vec<String> {
 fn paths_are_found_however_they_are_written() {
     assert_eq!(engine_paths("store/mod.rs", "use super::features::X;"), ["features::X;"]);
     assert_eq!(engine_paths("store/job.rs", "use super::super::Engine;"), ["Engine;"]);
+    assert_eq!(
+        engine_paths("store/job.rs", "pub(in crate::engine::store) fn f(_: crate::engine::X)"),
+        ["X)"]
+    );
     assert_eq!(engine_paths("store/job.rs", "use super::phase::Phase;"), [""; 0]);
 }
 

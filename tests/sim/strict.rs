@@ -20,12 +20,6 @@ const SEEDS: u32 = 100;
 const ROUTINE_SEEDS: u32 = 50;
 const SPILL_SEEDS: u32 = 25;
 
-/// Scripts on which engine and model disagree, and the violation.
-const OPEN_SCRIPTS: [(&str, &str); 2] = [
-    ("open/delivery-through-a-restart.txt", "too-many-deliveries"),
-    ("open/queue-order-behind-a-vote.txt", "queue-order-ignored"),
-];
-
 fn assert_no_violation(scenario: &Scenario, command: &str) -> usize {
     let outcome = run(scenario, None);
     if let Some(violation) = outcome.violations.first() {
@@ -69,18 +63,9 @@ fn guarantees_hold_with_every_body_spilled() {
 fn the_regression_scripts_show_no_violation() {
     let paths =
         fs::read_dir(scripts()).expect("it exists").map(|entry| entry.expect("it is readable").path());
-    for path in paths.filter(|path| path.is_file()) {
+    for path in paths {
         let jobs = assert_no_violation(&read_script(&path), &format!("--script {}", path.display()));
         assert!(jobs > 0, "{} adds no job", path.display());
-    }
-}
-
-/// A script that passes belongs to the regression scripts.
-#[test]
-fn the_open_scripts_still_show_their_violations() {
-    for (name, kind) in OPEN_SCRIPTS {
-        let violations = run(&read_script(&scripts().join(name)), None).violations;
-        assert!(violations.iter().any(|violation| violation.kind == kind), "{name} has no {kind}");
     }
 }
 
@@ -170,6 +155,29 @@ fn the_model_accepts_a_true_history_and_rejects_falsified_ones() {
         (history.calls[second].sent, history.calls[second].finished) = (0, history.calls[first].sent - 1);
     });
     assert!(swapped.contains(&"group-out-of-order"), "{swapped:?}");
+}
+
+#[test]
+fn the_model_notices_an_idle_worker_and_a_job_that_starves() {
+    let kinds = |script: &str, falsify: &dyn Fn(&mut History)| {
+        let mut history = run(&Scenario::parse(script).expect("the script parses"), None).history;
+        assert_eq!(model::check(&history).0, []);
+        falsify(&mut history);
+        model::check(&history).0.iter().map(|violation| violation.kind).collect::<Vec<_>>()
+    };
+    let ask_for_the_job = |history: &mut History| {
+        let early = history.calls.iter_mut().filter(|call| call.sent < 15_000_000);
+        early
+            .flat_map(|call| &mut call.words)
+            .filter(|word| *word == "other")
+            .for_each(|word| *word = "q".to_owned());
+    };
+    let start = "cluster nodes=3\n3000 n0 ADDJOB q $body 1000\n";
+    let idle = format!("{start}4000 n1 GETJOB TIMEOUT 3000 FROM other");
+    assert_eq!(kinds(&idle, &ask_for_the_job), ["worker-stays-idle"]);
+    let busy =
+        format!("{start}3100 n1 &40 ADDJOB b $body 1000\n4000 n1 x40 GETJOB FROM other b ; +200 ACKJOB $job");
+    assert_eq!(kinds(&busy, &ask_for_the_job), ["job-starves"]);
 }
 
 #[test]

@@ -84,8 +84,8 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
         },
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
         memory_parts: Some(MemoryParts { results: 5, ..MemoryParts::default() }),
-        spill: Some(SpillFacts::default()),
         unmet_seeds: Some(0),
+        spill: Some(SpillFacts::default()),
     };
     edit(&mut source);
     render(&source, section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes))

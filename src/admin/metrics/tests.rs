@@ -40,8 +40,8 @@ fn answer() -> String {
         },
         commands: vec![CommandUse { name: "ping", calls: 2, nanos: 3_000 }],
         memory_parts: None,
-        spill: None,
         unmet_seeds: None,
+        spill: None,
     };
     let http = HttpFacts { requests: vec![(200, 3)], ..HttpFacts::default() };
     let source = MetricsSource {

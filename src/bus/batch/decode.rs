@@ -62,6 +62,13 @@ impl<'a> Iterator for Entries<'a> {
                     }
                     Err(fault) => fault,
                 },
+                kind::END => match input.end(flags) {
+                    Ok((job, end)) => {
+                        self.rest = input.rest;
+                        return Some(Ok(Message::End { job, end }));
+                    }
+                    Err(fault) => fault,
+                },
                 kind::REPLJOB => match input.job() {
                     Ok(job) => {
                         self.rest = input.rest;
@@ -141,13 +148,13 @@ impl<'a> Iterator for Rows<'a> {
     }
 }
 
-type Taken<T> = Result<T, BatchFault>;
+pub(super) type Taken<T> = Result<T, BatchFault>;
 
 /// What is left while a message is taken.
 #[derive(Clone)]
-struct Input<'a> {
-    rest: &'a [u8],
-    now: UnixMillis,
+pub(super) struct Input<'a> {
+    pub(super) rest: &'a [u8],
+    pub(super) now: UnixMillis,
 }
 
 impl<'a> Input<'a> {
@@ -263,7 +270,7 @@ impl<'a> Input<'a> {
             kind::PIECE => {
                 Message::Piece { question: self.number(u64::MAX)?, piece: Box::new(self.piece()?) }
             }
-            _ => return Ok(None),
+            _ => return self.about_ownership(message_kind),
         }))
     }
 
@@ -507,11 +514,11 @@ impl<'a> Input<'a> {
         })
     }
 
-    fn extras(&mut self) -> Taken<Extras<'a>> {
+    pub(super) fn extras(&mut self) -> Taken<Extras<'a>> {
         Extras::parse(self.name("extras")?).ok_or(BatchFault::Extras)
     }
 
-    fn job_id(&mut self) -> Taken<JobId> {
+    pub(super) fn job_id(&mut self) -> Taken<JobId> {
         Ok(JobId::from_bytes(self.array()?))
     }
 
@@ -519,7 +526,7 @@ impl<'a> Input<'a> {
         Ok(NodeId::from_bytes(self.array()?))
     }
 
-    fn nodes(&mut self) -> Taken<Vec<NodeId>> {
+    pub(super) fn nodes(&mut self) -> Taken<Vec<NodeId>> {
         let len = self.number(u64::MAX)?;
         if len > JobImage::MAX_NODES as u64 {
             return Err(BatchFault::TooLong { part: "list of nodes", len });
@@ -541,7 +548,7 @@ impl<'a> Input<'a> {
         self.bytes(len)
     }
 
-    fn number(&mut self, max: u64) -> Taken<u64> {
+    pub(super) fn number(&mut self, max: u64) -> Taken<u64> {
         // Most numbers are short, and no place takes only shorter ones.
         if let Some((&byte @ ..0x80, rest)) = self.rest.split_first() {
             self.rest = rest;
@@ -571,7 +578,7 @@ impl<'a> Input<'a> {
         self.rest.split_off(..len).ok_or(BatchFault::Cut)
     }
 
-    fn array<const N: usize>(&mut self) -> Taken<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> Taken<[u8; N]> {
         let (head, rest) = self.rest.split_first_chunk().ok_or(BatchFault::Cut)?;
         self.rest = rest;
         Ok(*head)

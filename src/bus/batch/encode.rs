@@ -5,7 +5,7 @@ use super::super::extension;
 use super::super::header::Features;
 use super::super::message::{MAX_JOBS, Message, Notice, Totals, flag as frame_flag, kind};
 use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
-use super::{FLAG_SHIFT, HAS_EXTRAS, JOB_FIXED_LEN, KIND_MASK, flag};
+use super::{FLAG_SHIFT, HAS_EXTRAS, JOB_FIXED_LEN, KIND_MASK, flag, ownership};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{Form, JobId, JobImage, JobSearch, NodeId, PolicyRow, QueueFigures, UnixMillis};
 
@@ -18,6 +18,7 @@ pub(crate) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out
             out.push(head(kind::REPLJOB, u8::from(*no_reply) * frame_flag::NOREPLY));
             encode_job(job, peer, now, out);
         }
+        Message::End { job, end } => ownership::encode_end(job, end, out),
         _ => encode_rare(message, peer, now, out),
     }
 }
@@ -26,7 +27,9 @@ pub(crate) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out
 #[inline(never)]
 fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
-        Message::Notice { .. } | Message::ReplJob { .. } => encode(message, peer, now, out),
+        Message::Notice { .. } | Message::ReplJob { .. } | Message::End { .. } => {
+            encode(message, peer, now, out)
+        }
         Message::YourJobs { jobs } => encode_your_jobs(jobs, peer, now, out),
         Message::Fail { node } => {
             out.push(head(kind::FAIL, 0));
@@ -57,6 +60,7 @@ fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut
         Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {
             unreachable!("{} is not for batches", message.name())
         }
+        _ if ownership::encode(message, now, out) => {}
         _ => encode_about_queues(message, peer, now, out),
     }
 }
@@ -363,7 +367,7 @@ fn encode_job(job: &JobImage<'_>, peer: Features, now: UnixMillis, out: &mut Vec
     }
 }
 
-fn head(kind: u16, flags: u8) -> u8 {
+pub(super) fn head(kind: u16, flags: u8) -> u8 {
     let kind = kind as u8;
     debug_assert!(kind <= KIND_MASK && flags < 8);
     kind | flags << FLAG_SHIFT
@@ -376,7 +380,7 @@ fn put_job_id(kind: u16, flags: u8, job: JobId, out: &mut Vec<u8>) {
     out.extend_from_slice(&bytes);
 }
 
-fn put_number(mut number: u64, out: &mut Vec<u8>) {
+pub(super) fn put_number(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -384,13 +388,13 @@ fn put_number(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-fn put_name(bytes: &[u8], out: &mut Vec<u8>) {
+pub(super) fn put_name(bytes: &[u8], out: &mut Vec<u8>) {
     assert!(bytes.len() <= MAX_BULK_LEN);
     put_number(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-fn put_nodes(nodes: &[NodeId], out: &mut Vec<u8>) {
+pub(super) fn put_nodes(nodes: &[NodeId], out: &mut Vec<u8>) {
     assert!(nodes.len() <= JobImage::MAX_NODES);
     put_number(nodes.len() as u64, out);
     nodes.iter().for_each(|node| out.extend_from_slice(node.bytes()));

@@ -49,6 +49,8 @@
 //! | 66 ORDER     |                              | number of the order, 1 byte: 1 if the jobs end, a search |
 //! | 67 ORDERDONE |                              | number of the order, jobs: numbers |
 //!
+//! Kinds 21 and 55 to 60 are described in `ownership.rs`.
+//!
 //! Answers of KEYIS: 0 free, 1 free but the job ID was used, 2 ask again; 3 a job has the key and waits, 4 a worker has it,
 //! 5 it is over.
 //!
@@ -97,6 +99,7 @@
 
 mod decode;
 mod encode;
+mod ownership;
 
 pub(crate) use decode::Entries;
 pub(crate) use encode::encode;

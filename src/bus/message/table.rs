@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use super::Durability::{self, AfterLog, AfterLogAndNodeTable, Immediate};
 use super::to_static::ToStatic;
-use super::{Gossip, Keepalive, Notice, Totals};
+use super::{Gossip, Notice, Totals};
 use crate::bus::header::Features;
+use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, Sibling};
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
@@ -20,7 +21,7 @@ const SKIPS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS));
 const MATCHES: Option<Features> = Some(Features::BATCH.and(Features::MATCHES));
 const KEYS: Option<Features> = Some(Features::BATCH.and(Features::KEYS));
 const EXTENSIONS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::EXTENSIONS));
-const CLAIMS: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::CLAIMS));
+const OWNERSHIP: Option<Features> = Some(Features::BATCH.and(Features::SKIPS).and(Features::OWNERSHIP));
 
 macro_rules! messages {
     ($(
@@ -300,7 +301,7 @@ messages! {
         /// The jobs, in the order of their queue.
         jobs: Vec<JobId>,
     } = "TAKEJOBS", SKIPS, Immediate;
-    /// "Send these jobs whole": the answer to TAKEJOBS of a node that has lost its copies.
+    /// "I have no replicas of these jobs." A node of 0.2 or 0.3 that has sent TAKEJOBS then sends them whole.
     LackJobs {
         /// The jobs.
         jobs: Vec<JobId>,
@@ -449,6 +450,11 @@ messages! {
         /// The queue.
         queue: Cow<'a, [u8]>,
     } = "PERMITSEXHAUSTED", EXTENSIONS, Immediate;
+    /// No worker has used the sender's last permit.
+    PermitUnused {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+    } = "PERMITUNUSED", OWNERSHIP, Immediate;
     /// The sender has stored the tombstones of policies.
     DeletionsStored {
         /// Up to this time.
@@ -476,15 +482,40 @@ messages! {
         /// The node.
         node: NodeId,
     } = "FORGOTTEN", EXTENSIONS, Immediate;
-    /// The sender is alive, and its claims have changed thus.
-    Keepalive {
-        /// Version and timeout.
-        keepalive: Keepalive,
-        /// The jobs whose claims it releases.
-        releases: Vec<JobId>,
-        /// The jobs that it sees to until it releases them, and whether each is queued there.
-        claims: Vec<(JobId, bool)>,
-    } = "KEEPALIVE", CLAIMS, Immediate;
+    /// What the sender knows of the owners of jobs. The receiver keeps the later record, and answers an earlier one.
+    State {
+        /// The jobs.
+        jobs: Vec<JobReport>,
+    } = "STATE", OWNERSHIP, if jobs.iter().all(|report| report.job.is_at_least_once()) { Immediate } else { AfterLogAndNodeTable };
+    /// The sender wants to own these jobs.
+    Bids {
+        /// One for each job.
+        bids: Vec<Bid>,
+    } = "BID", OWNERSHIP, Immediate;
+    /// The sender has no objection.
+    Consent {
+        /// The jobs, and the numbers of the bids.
+        bids: Vec<(JobId, u32)>,
+    } = "CONSENT", OWNERSHIP, Immediate;
+    /// A job is over.
+    End {
+        /// The job.
+        job: JobId,
+        /// How.
+        end: End,
+    } = "END", OWNERSHIP, Immediate;
+    /// The sender has stored these ends.
+    Stored {
+        /// Their numbers.
+        ends: EndRange,
+    } = "STORED", OWNERSHIP, AfterLog;
+    /// All holders have stored these ends, so the receiver may forget the jobs.
+    Settled {
+        /// Their numbers.
+        ends: EndRange,
+    } = "SETTLED", OWNERSHIP, AfterLog;
+    /// The sender has announced all its leases, and delivers nothing more.
+    Stopping = "STOPPING", OWNERSHIP, Immediate;
 }
 
 impl Notice {

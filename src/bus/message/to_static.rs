@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use super::{Gossip, Keepalive, Notice, Totals};
+use super::{Gossip, Notice, Totals};
+use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, Sibling};
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
@@ -35,8 +36,8 @@ macro_rules! to_static {
 }
 
 to_static! {
-    owned: bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, bool), Ctime, EndReason, Gossip, GroupWord, HybridClock, JobId,
-        Keepalive, KeyAnswer, KeyMark, Matching, Millis, NodeId, Notice, PolicyRow, QueueFigures, Totals;
+    owned: bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), Bid, Ctime, End, EndRange, EndReason, Gossip, GroupWord, HybridClock, JobId,
+        JobReport, KeyAnswer, KeyMark, Matching, Millis, NodeId, Notice, PolicyRow, QueueFigures, Totals;
     borrowing: Extras, JobImage, JobSearch, Piece, Sibling;
 }
 

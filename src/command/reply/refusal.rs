@@ -96,6 +96,12 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::RecordsTooLarge => RECORDS_TOO_LARGE,
         Refusal::FanOutTooLarge => FAN_OUT_TOO_LARGE,
         Refusal::IsReplaying => IS_REPLAYING,
+        Refusal::OwnerUnanswered => {
+            "STALE The node that has the job did not answer; the command may have taken effect"
+        }
+        Refusal::PermitInTransaction => {
+            "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI"
+        }
         Refusal::RetainedUnanswered(nodes) => return retained_unanswered(nodes),
         Refusal::Partial { jobs, cause } => return partial(jobs, cause),
     };
@@ -111,8 +117,8 @@ fn partial(jobs: u64, cause: PartialCause) -> Cow<'static, [u8]> {
         PartialCause::Unanswered(nodes) => &format!("{} did not answer", counted(nodes, "node", "nodes")),
         PartialCause::Busy => "a node is busy with too many such commands",
         PartialCause::Refused => "a queue refuses dead letters: it is full, paused or short of memory",
-        PartialCause::Unreadable => "a node could not read spilled bodies",
         PartialCause::Draining => "a node is handing its jobs over",
+        PartialCause::Unreadable => "a node could not read spilled bodies",
         PartialCause::Other => "a node left jobs out",
     };
     owned(format!("PARTIAL {} handled, but {cause}; repeat the command later", counted(jobs, "job", "jobs")))

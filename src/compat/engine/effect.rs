@@ -53,7 +53,9 @@ released_enum! {
         /// Anything else; none of it is frequent.
         Other(value: Box<Message<'static>>),
     }
-    from_core -> Outgoing {}
+    from_core -> Outgoing {
+        CoreOutgoing::End { job, end } => Outgoing::Other(Box::new(CoreMessage::End { job, end }.convert())),
+    }
 }
 
 impl Convert<Box<CoreMessage<'static>>> for Box<Message<'static>> {

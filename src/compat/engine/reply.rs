@@ -153,6 +153,7 @@ released_enum! {
     from_core -> Refusal {
         CoreRefusal::ReplyTooLarge | CoreRefusal::RecordsTooLarge | CoreRefusal::FanOutTooLarge => Refusal::OutOfMemory,
         CoreRefusal::IsReplaying => Refusal::TooManyReplays,
-        CoreRefusal::RetainedUnanswered(_) | CoreRefusal::Partial { .. } => Refusal::NotEnoughNodes,
+        CoreRefusal::OwnerUnanswered => Refusal::Stale,
+        CoreRefusal::RetainedUnanswered(_) | CoreRefusal::Partial { .. } | CoreRefusal::PermitInTransaction => Refusal::NotEnoughNodes,
     }
 }

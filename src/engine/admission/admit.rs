@@ -82,7 +82,7 @@ pub(crate) fn admit(
         store.check_tenants(&policy, usage_of(&job, stored), source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.has_length_limit();
-    if origin.obeys_limits() && (has_limit || policy.pause.input) {
+    if origin.obeys_limits() && (policy.pause.input || has_limit && origin != Origin::Replacement) {
         check_queue(store, replicator, &job, name, &policy, batch)?;
     }
     let targets_purged_until = match policy.says_more {
@@ -108,10 +108,10 @@ pub(crate) fn admit(
         store.queues.open(queue, store.rt.now);
     }
     let ctime = source.map(|source| derived_ctime(store, source, queue, origin));
-    let count = batch.map_or(1, |batch| batch.jobs);
+    let (count, like) = (batch.map_or(1, |batch| batch.jobs), source.filter(|_| !terms.retry.is_zero()));
     Ok(Draft {
         id,
-        holders: source.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
+        holders: like.map_or(NodeSet::EMPTY, |source| store.jobs[source].holders()),
         queue,
         ctime: ctime.max(targets_purged_until.and_then(|until| store.ctime_after_purge(queue, until, count))),
         reserves_room: (has_limit || needs_room) && job.delay.is_zero(),
@@ -202,7 +202,7 @@ fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
         }
     };
     if let Some(source) = source {
-        terms = derived_terms(store, terms, policy, source);
+        terms = derived_terms(store, job, terms, policy, source);
     }
     if is_strictly_ordered(job, policy) {
         // Every vote on the group's order must meet a holder, whatever the producer says.
@@ -215,10 +215,11 @@ fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
 }
 
 #[cold]
-fn derived_terms(store: &Store, terms: Terms, policy: &Policy, source: JobIndex) -> Terms {
+fn derived_terms(store: &Store, job: &AddJob<'_>, terms: Terms, policy: &Policy, source: JobIndex) -> Terms {
     let source = &store.jobs[source];
     // The ID, which derives from the source's, tells whether the job may be delivered twice.
-    let is_at_most_once = source.is_at_most_once() && source.phase != Phase::Prepared;
+    let is_at_most_once = source.is_at_most_once() && source.phase != Phase::Prepared
+        || source.phase == Phase::AwaitingFanOut && job.retry == Some(Span32::ZERO);
     let (retry, replicate) = match is_at_most_once {
         true => (Span32::ZERO, 1),
         false => {

@@ -8,6 +8,8 @@ use crate::engine::store::derived::derived_suffix;
 pub(crate) enum Origin {
     /// ADDJOB, ADDJOBS, THEN or a schedule.
     Client,
+    /// One of those with REPLACE, whose job makes its queue no longer.
+    Replacement,
     Replay,
     /// MOVE or a redrive.
     Move,
@@ -25,7 +27,7 @@ impl Origin {
     #[inline]
     pub(crate) const fn obeys_limits(self) -> bool {
         match self {
-            Origin::Client | Origin::Replay | Origin::Move => true,
+            Origin::Client | Origin::Replacement | Origin::Replay | Origin::Move => true,
             Origin::DeadLetter | Origin::StatusCheck | Origin::FanOut => false,
         }
     }
@@ -35,14 +37,18 @@ impl Origin {
     pub(crate) const fn waits_for_room(self) -> bool {
         match self {
             Origin::Replay | Origin::Move => true,
-            Origin::Client | Origin::DeadLetter | Origin::StatusCheck | Origin::FanOut => false,
+            Origin::Client
+            | Origin::Replacement
+            | Origin::DeadLetter
+            | Origin::StatusCheck
+            | Origin::FanOut => false,
         }
     }
 
     /// Whether a binding of `queue` applies to the job.
     pub(crate) fn follows(self, binding: &Binding, queue: &[u8]) -> bool {
         match self {
-            Origin::Client | Origin::Replay | Origin::Move => true,
+            Origin::Client | Origin::Replacement | Origin::Replay | Origin::Move => true,
             Origin::DeadLetter | Origin::StatusCheck => binding.is_exact || derived_suffix(queue).is_none(),
             // Bindings may form a cycle.
             Origin::FanOut => false,

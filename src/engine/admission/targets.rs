@@ -8,7 +8,7 @@ use crate::engine::api::request::AddJob;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
 use crate::engine::store::policy::map::QueuePolicy;
-use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
+use crate::types::extras::{GROUP, Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Millis, Span32, UnixMillis};
 
@@ -27,7 +27,7 @@ pub(super) fn add_targets(
     origin: Origin,
     terms: &mut Terms,
 ) -> Result<Option<UnixMillis>, Refusal> {
-    if !policy.is_topic() {
+    if !policy.is_topic() || job.extras.get(STAYS).is_some() {
         return Ok(None);
     }
     // A status check that is redriven or replayed is still one.
@@ -41,11 +41,13 @@ pub(super) fn add_targets(
         return Ok(None);
     }
     let is_at_most_once = terms.retry.is_zero();
-    if is_at_most_once && matches!(origin, Origin::Client | Origin::Replay) {
+    if is_at_most_once && matches!(origin, Origin::Client | Origin::Replacement | Origin::Replay) {
         return Err(Refusal::TopicAtMostOnce);
     }
     let (mut targets, mut ttls, mut last_retry) = (Vec::new(), Vec::new(), None);
     let mut purged_until = None;
+    // Older holders would make replicas of such a job, and a group needs them.
+    let may_come_once = store.nodes.current() == store.nodes.members() && job.extras.get(GROUP).is_none();
     for (number, queue) in lists.iter().enumerate().flat_map(|(n, list)| list.iter().map(move |it| (n, *it)))
     {
         // A queue that several bindings let the job into gets it once.
@@ -61,7 +63,7 @@ pub(super) fn add_targets(
         if has_own_ttl {
             Pairs::push(&mut ttls, (queue, &bound.ttl.show()));
         }
-        let retry = match job.retry.or(bound.retry).filter(|retry| !retry.is_zero()) {
+        let retry = match job.retry.or(bound.retry).filter(|retry| !retry.is_zero() || may_come_once) {
             _ if is_at_most_once => Span32::ZERO,
             Some(retry) => retry,
             None => default_retry(if has_own_ttl { bound.ttl.millis() } else { terms.ttl }),

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use super::body::JobBody;
 use super::input::{ClientId, LinkId, PeerLinkId};
 use super::reply::Reply;
-use crate::aof::{NewSegment, Record};
-use crate::bus::internal::{Durability, Message};
+use crate::aof::{NewSegment, OwnerRecord, Record};
+use crate::bus::internal::{Durability, End, Message};
 use crate::bus::{Features, NodesConf, Notice, Sibling};
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
 
@@ -80,6 +80,13 @@ pub enum Outgoing {
         /// What about it.
         notice: Notice,
     },
+    /// END.
+    End {
+        /// The job.
+        job: JobId,
+        /// How.
+        end: End,
+    },
     /// REPLJOB.
     ReplJob {
         /// The job.
@@ -122,9 +129,10 @@ impl Outgoing {
             Outgoing::ReplJob { late_holder: true, .. } | Outgoing::SyncJob { late_holder: true, .. } => {
                 Durability::AfterLog
             }
-            Outgoing::ReplJob { .. } | Outgoing::SyncJob { .. } | Outgoing::ReplJobs { .. } => {
-                Durability::Immediate
-            }
+            Outgoing::End { .. }
+            | Outgoing::ReplJob { .. }
+            | Outgoing::SyncJob { .. }
+            | Outgoing::ReplJobs { .. } => Durability::Immediate,
             Outgoing::YourJobs { .. } => Message::YourJobs { jobs: Vec::new() }.durability(),
             Outgoing::Other(message) => message.durability(),
         }
@@ -210,6 +218,13 @@ impl Appended {
         let before = self.bytes.len();
         record.encode(&mut self.bytes);
         self.records.push((record.kind(), (self.bytes.len() - before) as u32));
+        self.hold(hold);
+    }
+
+    pub(crate) fn add_owner(&mut self, record: &OwnerRecord, hold: Hold) {
+        let before = self.bytes.len();
+        record.encode(&mut self.bytes);
+        self.records.push((OwnerRecord::KIND, (self.bytes.len() - before) as u32));
         self.hold(hold);
     }
 
@@ -371,6 +386,7 @@ impl Effects {
     pub fn message<'a>(&'a self, outgoing: &Outgoing) -> Message<'a> {
         match outgoing {
             Outgoing::Notice { job, notice } => Message::Notice { job: *job, notice: *notice },
+            Outgoing::End { job, end } => Message::End { job: *job, end: *end },
             Outgoing::ReplJob { image, no_reply, .. } => {
                 Message::ReplJob { job: self.image(&self.images[image.0 as usize]), no_reply: *no_reply }
             }

@@ -95,6 +95,11 @@ pub enum Input<'a> {
         /// Which.
         link: LinkId,
     },
+    /// The same if nothing listens at the link's address.
+    LinkRefused {
+        /// Which.
+        link: LinkId,
+    },
     /// Another node says something. Nothing vouches for the sender but the header itself.
     Message {
         /// How it came.
@@ -122,6 +127,8 @@ pub enum Input<'a> {
 pub enum Control {
     /// Steps are to tell what must be appended to the append-only file, or no longer.
     Persist(Persistence),
+    /// Whether the jobs of a node that is gone are taken over at once, and not only after their retry time.
+    FastTakeover(bool),
     /// The append-only file that was loaded lacks records: other nodes are asked what this one is to hold.
     RecordsLost,
     /// The append-only file cannot be written, or can again. While it cannot, no copies are taken in.

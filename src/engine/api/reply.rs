@@ -418,6 +418,10 @@ pub enum Refusal {
     IsReplaying,
     /// QREAD: so many nodes did not answer.
     RetainedUnanswered(u32),
+    /// A forwarded command has no answer, and may have taken effect.
+    OwnerUnanswered,
+    /// GETJOB in a transaction would have to wait for another node's permit.
+    PermitInTransaction,
     /// A command may have left jobs out.
     Partial {
         /// How many it has handled.

@@ -1,6 +1,6 @@
 //! Which nodes are taken for failing: PFAIL by this node's own experience, FAIL by majority; docs/internals/protocol/bus.md, "Failures".
 //!
-//! It decides who is asked to keep copies and what HELLO recommends, nothing else. A node that answers is not failing:
+//! It decides who is asked to keep copies, whose jobs are taken over, and what HELLO recommends. A node that answers is not failing:
 //! a PONG ends both states at once.
 //!
 //! RC1 believes any FAIL message, so that one confused node makes all others avoid a healthy one until its next PONG.
@@ -58,7 +58,10 @@ impl Cluster {
         let timeout = turn.settings.node_timeout;
         let owes_since = row.ping_sent.map(|ping| turn.now.since(ping));
         if owes_since.is_none() {
-            let quiet = row.pong_received.is_none_or(|pong| turn.now.since(pong) > Millis(timeout.0 / 2));
+            let (watched, interval) = self.watched;
+            let quiet = row.pong_received.is_none_or(|pong| turn.now.since(pong) > Millis(timeout.0 / 2))
+                || watched.contains(node)
+                    && row.last_exchange().is_none_or(|at| turn.now.since(at) >= interval);
             if quiet {
                 self.ping(node, turn);
             }
@@ -87,6 +90,14 @@ impl Cluster {
             );
             self.seeds.look_again(turn.now);
             self.judge(node, turn);
+            if self.table[node].pfail {
+                // Heartbeats carry the suspicion, and the node's jobs wait until a majority shares it.
+                self.table
+                    .linked()
+                    .without(NodeSet::only(node))
+                    .iter()
+                    .for_each(|other| self.ping(other, turn));
+            }
         }
     }
 
@@ -149,11 +160,6 @@ impl Cluster {
         }
     }
 
-    /// These members are heard more often than random pings would ask them.
-    pub(in crate::engine) fn spare_random_pings(&mut self, nodes: NodeSet) {
-        self.spared = nodes;
-    }
-
     /// One node a second, so that even long before the timeout something is known of each.
     fn ping_somebody(&mut self, turn: &mut Turn<'_>) {
         let total = self.known();
@@ -161,7 +167,7 @@ impl Cluster {
         for _ in 0..PING_DRAWS {
             let Some(node) = self.nth_member(turn.chance.next_u64() % total) else { continue };
             let row = &self.table[node];
-            if row.link_up().is_none() || row.ping_sent.is_some() || self.spared.contains(node) {
+            if row.link_up().is_none() || row.ping_sent.is_some() || self.watched.0.contains(node) {
                 continue;
             }
             let pong = |node: NodeIndex| self.table[node].pong_received;
@@ -191,6 +197,7 @@ impl Cluster {
             row.pfail = false;
             row.fail = false;
             row.dial.failures = 0;
+            row.absence.note_pong(before.0, now);
             if let Some(link) = &mut row.link {
                 link.answered = true;
             }

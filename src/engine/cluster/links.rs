@@ -193,6 +193,7 @@ impl Cluster {
     /// A member is alive, since it was heard: it is worth a connection now.
     pub(super) fn hasten_link(&mut self, node: NodeIndex, turn: &mut Turn<'_>) {
         let now = turn.now;
+        self.table.update(node, |row| row.absence.note_heartbeat());
         match self.table[node].link {
             Some(link) if link.up || now.since(link.opened) < SLOW_CONNECTION => return,
             Some(_) => self.close_link(node, turn),

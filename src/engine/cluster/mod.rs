@@ -15,6 +15,7 @@ mod handshake;
 mod links;
 mod node_table;
 pub(super) mod placement;
+mod presence;
 mod seeds;
 #[cfg(test)]
 mod tests;
@@ -83,8 +84,8 @@ pub(in crate::engine) struct Cluster {
     /// When links and failures are looked at next, if there are others.
     tick_at: UnixMillis,
     random_ping_at: UnixMillis,
-    /// Members that get no random pings.
-    spared: NodeSet,
+    /// Members that are pinged at least once in this interval.
+    watched: (NodeSet, Millis),
     next_link: u64,
     /// Whether the stored table is out of date.
     unsaved: bool,
@@ -148,7 +149,7 @@ impl Cluster {
             refused: false,
             tick_at: now,
             random_ping_at: now,
-            spared: NodeSet::EMPTY,
+            watched: (NodeSet::EMPTY, Millis(0)),
             next_link: 1,
             unsaved: false,
             complaints: Complaints::default(),

@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::presence::Absence;
 use crate::bus::{Features, Header, NodeFlags, NodeLine};
 use crate::engine::api::input::LinkId;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis, limits};
@@ -130,6 +131,7 @@ pub(super) struct Node {
     /// Who reported it as failing, and when last.
     pub(super) reports: Vec<(NodeIndex, UnixMillis)>,
     pub(super) dial: Dial,
+    pub(super) absence: Absence,
     /// Whether it is greeted with MEET, since it may not know that this node is a member (see `links.rs`).
     pub(super) introduce: bool,
 }
@@ -156,12 +158,18 @@ impl Node {
             pong_received: None,
             reports: Vec::new(),
             dial: Dial::now(now),
+            absence: Absence::default(),
             introduce: false,
         }
     }
 
     pub(super) fn is_member(&self) -> bool {
         self.standing == Standing::Member
+    }
+
+    /// When messages last passed both ways. A node pings again only after it has its answer, so its PING shows that too.
+    pub(super) fn last_exchange(&self) -> Option<UnixMillis> {
+        self.pong_received.max(self.heard)
     }
 
     /// Whether its bus port is not the one that RC1 expects.
@@ -259,6 +267,8 @@ pub(super) struct NodeTable {
     acquainted: NodeSet,
     reachable: NodeSet,
     extended: NodeSet,
+    current: NodeSet,
+    legacy: NodeSet,
 }
 
 impl NodeTable {
@@ -274,6 +284,8 @@ impl NodeTable {
             acquainted: NodeSet::EMPTY,
             reachable: NodeSet::EMPTY,
             extended: NodeSet::EMPTY,
+            current: NodeSet::EMPTY,
+            legacy: NodeSet::EMPTY,
         }
     }
 
@@ -328,6 +340,14 @@ impl NodeTable {
     pub(super) fn those_of_rc1(&self) -> NodeSet {
         let old = self.members.iter().filter(|node| self[*node].speaks_rc1());
         old.fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
+    }
+
+    pub(super) fn current(&self) -> NodeSet {
+        self.current
+    }
+
+    pub(super) fn legacy(&self) -> NodeSet {
+        self.legacy
     }
 
     /// Members, this node and failing ones included.
@@ -452,6 +472,9 @@ impl NodeTable {
         self.acquainted.set(node, linked && row.is_some_and(|row| !row.introduce));
         self.reachable.set(node, reachable);
         self.extended.set(node, extended);
+        let is_current = member && row.is_some_and(|row| row.knows(Features::OWNERSHIP));
+        self.current.set(node, is_current);
+        self.legacy.set(node, member && !is_current && row.is_some_and(Node::has_introduced_itself));
     }
 
     /// Recounts the cached sets.

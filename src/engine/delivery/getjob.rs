@@ -134,7 +134,10 @@ impl Delivery {
             if !store.old_members().is_empty() {
                 self.ask_for_empty_queues(store, request, out);
             }
-            if rows.is_empty() {
+            if rows.is_empty() && request.wait == Wait::No && first_awaiting_permit(store, &visited).is_some()
+            {
+                out.reply(client, Reply::Refused(Refusal::PermitInTransaction));
+            } else if rows.is_empty() {
                 self.block(
                     store,
                     client,
@@ -144,6 +147,9 @@ impl Delivery {
                     out,
                 );
             } else {
+                if request.queues.len() > 1 && store.can_poll() {
+                    self.pull_for_empty_queues(store, request, out);
+                }
                 out.reply(client, Reply::Jobs { rows, with: request.with });
             }
         }
@@ -166,20 +172,33 @@ impl Delivery {
             count: request.count,
             wait: request.wait,
         };
-        let (with, lease, deadline) = (request.with, request.lease, store.rt.now + PERMIT_TIMEOUT);
-        let key = self.join_lines(
-            store,
-            Waiter {
-                client,
-                queues: [queue].into(),
-                deadline,
-                with,
-                lease,
-                polls: None,
-                next: Some(Box::new(next)),
-            },
-            out,
-        );
+        self.join_line_for_permit(store, client, queue, (request.with, request.lease), next, out);
+    }
+
+    /// The same for a worker that has named its queues by a pattern.
+    pub(super) fn wait_for_permit_by_pattern(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        queue: QueueId,
+        wait: PatternWait,
+        out: &mut Effects,
+    ) {
+        self.join_line_for_permit(store, client, queue, (wait.with, wait.lease), Next::Pattern(wait), out);
+    }
+
+    fn join_line_for_permit(
+        &mut self,
+        store: &mut Store,
+        client: ClientId,
+        queue: QueueId,
+        (with, lease): (With, Option<Millis>),
+        next: Next,
+        out: &mut Effects,
+    ) {
+        let (deadline, next) = (store.rt.now + PERMIT_TIMEOUT, Some(Box::new(next)));
+        let waiter = Waiter { client, queues: [queue].into(), deadline, with, lease, polls: None, next };
+        let key = self.join_lines(store, waiter, out);
         self.waiters.for_permits.push((queue, key));
     }
 
@@ -271,11 +290,15 @@ impl Delivery {
     fn job_was_taken(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
         let now = store.rt.now;
         let Some(queue) = store.queues.queue_mut(name) else { return };
-        if let Some(traffic) = &mut queue.traffic {
+        let is_empty = queue.is_empty();
+        let may_pull = queue.traffic.as_mut().is_some_and(|traffic| {
             traffic.demand.job_taken(now);
-        }
-        if queue.is_empty() {
+            traffic.pulls.job_taken(is_empty, now)
+        });
+        if is_empty {
             self.need(store, name, Need::ReachedZero, out);
+        } else if may_pull {
+            self.pull(store, name, out);
         }
         store.ready.push(name);
     }
@@ -398,10 +421,11 @@ impl Delivery {
     fn unblock(&mut self, store: &mut Store, slot: u32) -> Waiter {
         let waiter = self.waiters.remove(slot);
         store.rt.blocked.remove(waiter.client);
-        match waiter.next.as_deref() {
-            None => {}
-            Some(Next::Pattern(pattern)) => self.patterns.leave(store, pattern),
-            Some(Next::Fetch { .. }) => self.waiters.for_permits.retain(|(_, key)| key.slot != slot),
+        if let Some(next) = waiter.next.as_deref() {
+            self.waiters.for_permits.retain(|(_, key)| key.slot != slot);
+            if let Next::Pattern(pattern) = next {
+                self.patterns.leave(store, pattern);
+            }
         }
         store.memory.waiters -= waiter_bytes(&waiter.queues);
         for name in &waiter.queues {
@@ -419,10 +443,8 @@ impl Delivery {
 
     /// The deadline of the worker in this slot has passed.
     pub(crate) fn time_out_waiter(&mut self, store: &mut Store, slot: u32, out: &mut Effects) {
-        let waiter =
-            self.waiters.slots[slot as usize].waiter.as_ref().expect("a blocked client has its slot");
-        if let Some(Next::Fetch { .. }) = waiter.next.as_deref()
-            && let Some(limiter) = store.queues.queue_mut(waiter.queues[0]).and_then(Queue::limiter_mut)
+        if let Some((queue, _)) = self.waiters.for_permits.iter().find(|(_, key)| key.slot == slot)
+            && let Some(limiter) = store.queues.queue_mut(*queue).and_then(Queue::limiter_mut)
         {
             limiter.note_silence(store.rt.now);
         }
@@ -503,10 +525,17 @@ impl Delivery {
 #[inline(never)]
 fn first_awaiting_permit(store: &Store, queues: &[QueueId]) -> Option<QueueId> {
     let mut queues = queues.iter().filter_map(|name| Some((*name, store.queues.queue(*name)?)));
-    let (name, queue) = queues.find(|(_, queue)| queue.has_next() || queue.lacks_permit())?;
-    let is_remote = || store.coordinator(name).is_some_and(|node| node != store.nodes.me());
-    let answers = queue.limiter().is_some_and(|limiter| limiter.expects_answers(store.rt.now));
-    (queue.lacks_permit() && answers && is_remote()).then_some(name)
+    let rests =
+        |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.rests_until(store.rt.now).is_some());
+    let (name, _) = queues.find(|(_, queue)| queue.has_next() || queue.lacks_permit() && !rests(queue))?;
+    awaits_permit(store, name).then_some(name)
+}
+
+/// Whether the next job of a queue lacks only a permit, for which another node can be asked.
+pub(super) fn awaits_permit(store: &Store, name: QueueId) -> bool {
+    let Some(queue) = store.queues.queue(name).filter(|queue| queue.lacks_permit()) else { return false };
+    queue.limiter().is_some_and(|limiter| limiter.expects_answers(store.rt.now))
+        && store.coordinator(name).is_some_and(|node| node != store.nodes.me())
 }
 
 /// What a place in a line counts against the memory limit.

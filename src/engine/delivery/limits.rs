@@ -7,8 +7,10 @@
 //! While the network is cut, each side has a home, and a share of the limits that follows from the number of its nodes. Since
 //! nodes do not learn of a cut at the same moment:
 //!
-//! * a node that becomes the home after others have gone waits for a node timeout. The former one may be alive;
+//! * a node that becomes the home after others have fallen silent waits for a node timeout. The former one may be alive;
 //! * a home whose side grows keeps its smaller share for [`SETTLING`]. The other side may have a home still.
+//!
+//! A node that leaves or stops gives no more permits, so the next home goes on as soon as it can know the leases of all nodes.
 //!
 //! A node that reaches two homes counts for the one that comes first in the queue's order, which is the one that it asks.
 
@@ -19,15 +21,20 @@ use crate::engine::api::effect::Effects;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::coordinators::Side;
+use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::Queue;
-use crate::engine::store::queue::allocator::{Ask, Budget, Given};
-use crate::engine::store::queue::limiter::{ASK_AGAIN, Limits};
+use crate::engine::store::queue::allocator::{AHEAD_MILLIS, Ask, Budget, Given};
+use crate::engine::store::queue::limiter::{ASK_AGAIN, Limits, REPORT_TIME};
 use crate::types::extras::{self, PLACE};
+use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
 use crate::types::{Extras, JobId, Millis, NodeId, NodeSet, UnixMillis};
 
 /// How long it takes until all nodes that can talk to each other know it.
 const SETTLING: Millis = Millis(2000);
+
+/// How often a node looks whether the leases that it has handed over are still running.
+const LOOK_AT_LEASES: Millis = Millis(10);
 
 /// From this distance between two permits on, a restart would let noticeably more jobs through.
 const SLOW_RATE_NANOS: u64 = 1_000_000_000;
@@ -62,21 +69,50 @@ impl Delivery {
         let home = store.coordinator(name).unwrap_or(me);
         let in_flight = store.queues.in_flight(name);
         let Some(queue) = store.queues.queue_mut(name) else { return };
-        let usable = (queue.may_go() as u32).min(queue.line.len() + others);
+        let wanted = (queue.may_go() as u32).min(queue.line.len() + others);
         let Some(limiter) = queue.limiter_mut() else { return };
-        let ask = limiter.next_ask(home, usable, in_flight, now);
-        let again = now + limiter.repeat_after();
+        let transferred = limiter.transferred_leases(now, |id| {
+            let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+            job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
+                && !store.recently_removed.contains(id, now)
+        });
+        let rest = limiter.rests_until(now).filter(|_| wanted > 0);
+        let usable = if rest.is_some() { 0 } else { wanted };
+        let ask = limiter.next_ask(home, usable, in_flight + transferred, now);
+        let has_unused = limiter.take_unused();
+        // Nothing that a node asks of itself can be lost.
+        let again = (usable > 0 && home != me).then(|| now + limiter.repeat_after());
+        if let Some(at) =
+            [rest, again, (transferred > 0).then_some(now + LOOK_AT_LEASES)].into_iter().flatten().min()
+        {
+            self.look_at_limits_by(store, name, at);
+        }
         if let Some(ask) = ask {
             if home == me {
-                return self.permits_asked(store, me, name, ask, out);
+                self.permits_asked(store, me, name, ask, out);
+            } else {
+                repeat_pace(store, name, home, out);
+                let Ask { round, received, used, wanted } = ask;
+                self.say_about(
+                    store,
+                    home,
+                    name,
+                    Matching::AskPermits { round, received, used, wanted },
+                    out,
+                );
             }
-            repeat_pace(store, name, home, out);
-            let Ask { round, received, used, wanted } = ask;
-            self.say_about(store, home, name, Matching::AskPermits { round, received, used, wanted }, out);
         }
-        // Nothing that a node asks of itself can be lost.
-        if usable > 0 && home != me {
-            self.look_at_limits_by(store, name, again);
+        if has_unused {
+            let queue = store.queues.name(name).to_vec();
+            match store.nodes.find_member(&home).filter(|_| home != me) {
+                Some(node) if queue.len() <= extras::MAX_ENDED_IN => store.send_if_supported(
+                    NodeSet::only(node),
+                    &Message::PermitUnused { queue: queue.into() },
+                    out,
+                ),
+                Some(_) => {}
+                None => permit_unused(store, me, &queue),
+            }
         }
     }
 
@@ -125,6 +161,8 @@ impl Delivery {
     /// The coordinator of a queue has no more permits at the moment.
     pub(crate) fn permits_exhausted(&mut self, store: &mut Store, queue: &[u8], out: &mut Effects) {
         if let Some(name) = store.queues.find(queue) {
+            let limiter = store.queues.queue_mut(name).and_then(Queue::limiter_mut);
+            limiter.into_iter().for_each(|limiter| limiter.note_exhausted(store.rt.now));
             self.stop_waiting_for_permits(store, name, out);
         }
     }
@@ -133,18 +171,23 @@ impl Delivery {
     fn give_permits(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
         let (now, me) = (store.rt.now, store.nodes.me());
         if store.coordinator(name).is_some_and(|home| home != me) {
-            // What it has noted would be wrong when it is the home again.
             let limiter = store.queues.queue_mut(name).and_then(Queue::limiter_mut);
-            return limiter.into_iter().for_each(|limiter| limiter.allocator.keep_only(|_| false));
+            return limiter.into_iter().for_each(|limiter| limiter.allocator.resign());
         }
-        let here = store.nodes.reachable();
+        // A leaving node keeps its leases.
+        let here = store.nodes.members().without(suspects(store)).without(store.nodes.exited(now));
         let is_here = |node: &NodeId| {
             *node == me || store.nodes.find_member(node).is_some_and(|node| here.contains(node))
         };
         let (budget, record) = (budget_of(store, name), pace_record_id(store, name));
         let is_whole = budget == Ok(Limits::of(&store.policy(name)).share(1, 1));
+        let changed_at = last_change(store);
         let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { return };
         limiter.allocator.keep_only(is_here);
+        if let Some(at) = changed_at.filter(|_| record.is_none() && !limiter.allocator.has_given()) {
+            // The former home may have given a permit at its last moment.
+            limiter.allocator.resume_pace(at + limiter.interval() + Millis(AHEAD_MILLIS));
+        }
         if let Some(pace) = record.and_then(|id| store.outcomes.get(&id)) {
             limiter.allocator.resume_pace(pace.until);
         }
@@ -240,24 +283,59 @@ fn permits_came(store: &mut Store, name: QueueId, given: Given) {
     }
 }
 
+/// A node, which may be this one, has dropped a permit that no worker wanted any more.
+pub(crate) fn permit_unused(store: &mut Store, from: NodeId, queue: &[u8]) {
+    if let Some(name) = store.queues.find(queue)
+        && let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut)
+    {
+        limiter.allocator.refund(from);
+        store.ready.push(name);
+    }
+}
+
+fn suspects(store: &Store) -> NodeSet {
+    store.nodes.out_of_reach().fold(NodeSet::EMPTY, |nodes, node| nodes.union(NodeSet::only(node)))
+}
+
+/// When the nodes that can be a queue's home last changed.
+fn last_change(store: &Store) -> Option<UnixMillis> {
+    store.coordinators.former_sides().last().filter(|_| !store.nodes.is_alone()).map(|side| side.until)
+}
+
 /// What this node, the queue's home, may give in all; or when it may give anything.
 fn budget_of(store: &Store, name: QueueId) -> Result<Budget, UnixMillis> {
-    let limits = store.queues.queue(name).map_or(Limits::default(), |queue| Limits::of(&queue.policy));
-    let all = store.nodes.members().len() + 1;
-    let now = store.coordinators.side();
+    let queue = store.queues.queue(name);
+    let limits = queue.map_or(Limits::default(), |queue| Limits::of(&queue.policy));
+    let (now, side, members) = (store.rt.now, store.coordinators.side(), store.nodes.members());
+    let (leaving, exited) = (members.without(store.nodes.without_leaving(members)), store.nodes.exited(now));
+    // A firewall can refuse connections too, so only a node that has said so needs no share.
+    let retired = members.iter().filter(|node| leaving.contains(*node) || store.nodes.has_stopped(*node));
+    let all = members.len() + 1
+        - retired.filter(|node| !side.union(suspects(store)).contains(*node)).count() as u32;
     let better_homes =
         store.nodes.out_of_reach().filter(|node| !store.is_home_among(name, NodeSet::only(*node)));
     let mut here =
-        better_homes.fold(now, |side, home| side.intersection(store.nodes.cut_off_from(home))).len();
-    for Side { nodes, until } in store.coordinators.former_sides() {
-        let age = store.rt.now.since(*until);
-        if age < SETTLING {
+        better_homes.fold(side, |side, home| side.intersection(store.nodes.cut_off_from(home))).len();
+    let is_new = !queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
+    let needs_pace = is_new || pace_record_id(store, name).is_some();
+    let mut waits_until = UnixMillis(0);
+    for Side { nodes, until } in store.coordinators.former_sides().iter().filter(|_| !members.is_empty()) {
+        if now.since(*until) < SETTLING {
             here = here.min(nodes.len() + 1);
         }
-        let has_lost_some = !now.contains_all(*nodes);
-        if has_lost_some && age < store.rt.settings.node_timeout && !store.is_home_among(name, *nodes) {
-            return Err(*until + store.rt.settings.node_timeout);
+        let has_lost_some = !side.union(leaving).union(exited).contains_all(*nodes);
+        // The home before may not know yet of a node that has come.
+        let has_gained_some = !nodes.contains_all(store.coordinators.peers());
+        if has_lost_some && !store.is_home_among(name, *nodes) {
+            waits_until = waits_until.max(*until + store.rt.settings.node_timeout);
+        } else if limits.limits_in_flight() || needs_pace && has_gained_some {
+            waits_until = waits_until.max(*until + REPORT_TIME);
         }
     }
-    Ok(limits.share(here, all))
+    if limits.limits_in_flight() {
+        // The leases of a node that is gone are yet to be taken over.
+        waits_until =
+            waits_until.max(store.nodes.last_exit(now).map_or(UnixMillis(0), |at| at + REPORT_TIME));
+    }
+    if now < waits_until { Err(waits_until) } else { Ok(limits.share(here, all)) }
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Delivery;
+use super::getjob::awaits_permit;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
@@ -16,6 +17,7 @@ use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
+use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 
@@ -51,6 +53,7 @@ pub(crate) struct PatternWait {
     ticket: u64,
     count: u64,
     deadline: UnixMillis,
+    is_in_transaction: bool,
     pub(super) with: With,
     pub(super) lease: Option<Millis>,
 }
@@ -207,7 +210,9 @@ impl Delivery {
         self.patterns.last_ticket += 1;
         let (ticket, count, with, lease) =
             (self.patterns.last_ticket, request.count, request.with, request.lease);
-        let wait = PatternWait { prefix: prefix.into(), ticket, count, deadline, with, lease };
+        let is_in_transaction = request.wait == Wait::No;
+        let wait =
+            PatternWait { prefix: prefix.into(), ticket, count, deadline, is_in_transaction, with, lease };
         self.look_by_pattern(store, client, wait, out);
     }
 
@@ -229,9 +234,15 @@ impl Delivery {
             return;
         }
         let mark = out.rows_mark();
-        let held = self.take_by_age(store, &wait, out);
+        let held = match self.take_by_age(store, &wait, out) {
+            Ok(held) => held,
+            Err(queue) => return self.wait_for_permit_by_pattern(store, client, queue, wait, out),
+        };
         let rows = out.rows_since(mark);
         if !rows.is_empty() {
+            if store.can_poll() {
+                self.patterns.get(&wait.prefix).ask_other_nodes(store, &wait.prefix, out);
+            }
             out.reply(client, Reply::Jobs { rows, with: wait.with });
         } else if wait.deadline <= now
             && store.is_sweeping(&wait.prefix)
@@ -239,6 +250,8 @@ impl Delivery {
         {
             // A queue that has just been resumed may not be in the index yet.
             self.wait_in_lines(store, client, Vec::new(), now + Millis(1), wait, out);
+        } else if wait.is_in_transaction && held.iter().any(|queue| awaits_permit(store, *queue)) {
+            out.reply(client, Reply::Refused(Refusal::PermitInTransaction));
         } else if wait.deadline <= now {
             out.reply(client, Reply::NoJob);
         } else if store.nodes.is_leaving() {
@@ -249,14 +262,28 @@ impl Delivery {
     }
 
     /// Takes one job from each matching queue in turn. Returns the queues whose jobs wait for a permit or a vote.
-    fn take_by_age(&mut self, store: &mut Store, wait: &PatternWait, out: &mut Effects) -> Vec<QueueId> {
+    ///
+    /// `Err` names a queue whose turn it is if another node gives a permit. Passing over it would starve it.
+    fn take_by_age(
+        &mut self,
+        store: &mut Store,
+        wait: &PatternWait,
+        out: &mut Effects,
+    ) -> Result<Vec<QueueId>, QueueId> {
         let (mut served, mut held, mut position) = (Vec::new(), Vec::new(), None);
         let mut wanted = wait.count;
         while wanted > 0
             && let Some((age, queue)) = store.queues.next_by_age(&wait.prefix, position, &store.jobs)
         {
             position = Some((age, queue));
-            if self.hand_out(store, queue, wanted, wait.lease, out) {
+            let (now, found) = (store.rt.now, store.queues.queue(queue));
+            let is_exhausted =
+                found.and_then(Queue::limiter).is_some_and(|limiter| limiter.is_exhausted(now));
+            let is_remote = !is_exhausted && awaits_permit(store, queue);
+            if is_remote && served.is_empty() && wait.deadline > now && !store.nodes.is_leaving() {
+                return Err(queue);
+            }
+            if !is_exhausted && !is_remote && self.hand_out(store, queue, wanted, wait.lease, out) {
                 served.push(queue);
                 wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
             } else {
@@ -265,7 +292,7 @@ impl Delivery {
         }
         self.take_in_turn(store, &served, wanted, wait.lease, out);
         served.into_iter().for_each(|queue| store.queues.update_prefixes(queue, &store.jobs));
-        held
+        Ok(held)
     }
 
     fn wait_by_pattern(
@@ -333,6 +360,7 @@ impl Delivery {
     pub(crate) fn names_message(
         &mut self,
         store: &mut Store,
+        sender: NodeIndex,
         prefix: &[u8],
         mut names: Vec<Box<[u8]>>,
         out: &mut Effects,
@@ -343,6 +371,9 @@ impl Delivery {
         let room = MOST_QUEUES.saturating_sub(pattern.names.len());
         pattern.names.extend(names.iter().take(room).cloned());
         let workers: Vec<WaiterKey> = pattern.waiters.values().take(JOINS_PER_MESSAGE).copied().collect();
+        if workers.is_empty() {
+            return self.pull_from(store, sender, &names, out);
+        }
         let per_queue = (JOINS_PER_MESSAGE / names.len().max(1)).min(workers.len());
         let mut workers = workers.iter().cycle();
         for name in names.iter().filter(|_| per_queue > 0) {

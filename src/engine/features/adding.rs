@@ -1,6 +1,7 @@
 //! Requests that add jobs, and what they may have to wait for before admission.
 
 use super::FeatureSet;
+use super::job_commands::Context;
 use crate::engine::admission::add;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::admission::unique::Searches;
@@ -31,7 +32,8 @@ impl FeatureSet {
             Request::AddJob(job) => add::add_job(store, replicator, client, job, out),
             Request::AddJobs(jobs) => add::add_jobs(store, replicator, client, *jobs, out),
             Request::AddUnique(job) => {
-                if let Some(job) = self.forwards.verify_token(store, client, *job, out) {
+                let cx = &mut Context { store, replicator, searches, out };
+                if let Some(job) = self.forwards.verify_token(cx, &mut self.commands, client, *job) {
                     searches.add_unique(store, replicator, Some(client), job, out);
                 }
             }

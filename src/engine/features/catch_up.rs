@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::qconf::transfers::Transfers;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
-use crate::engine::replication::ack;
+use crate::engine::replication::ends::collect;
 use crate::engine::store::Store;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
@@ -70,7 +70,7 @@ fn send_ends(store: &mut Store, node: NodeIndex, pass: &mut JobScan, out: &mut E
             && !job.replicas.acknowledged().contains(node)
     };
     let missed = pass.next(&store.jobs, store.scan_slots.take(), ENDS_AT_ONCE, is_missed);
-    missed.iter().for_each(|index| ack::ask_for_ack(store, *index, NodeSet::only(node), out));
+    missed.iter().for_each(|index| collect::ask(store, *index, NodeSet::only(node), out));
     missed.len()
 }
 

@@ -14,11 +14,13 @@ use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::DEAD_SUFFIX;
-use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::job::Job;
 use crate::engine::store::lifecycle::create::Draft;
-use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
-use crate::types::extras::{self, DEAD_LETTER, DIED_IN, FIRST_RETRY, PREPARED, Pairs, TARGETS};
+use crate::types::extras::{
+    self, DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, PREPARED, Pairs, STAYED, STAYS, TARGETS,
+};
+use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
 use crate::types::{Derivation, EndReason, Millis, NodeIndex, NodeSet, Span32};
 
@@ -90,7 +92,7 @@ pub(super) fn dead_letter_expired(
     let is_expected = store.policy(job.queue).dead_expired;
     let (is_limited, has_failed) =
         (retry::retry_rules(store, index).max_deliveries > 0, store.failures(index) > 0);
-    let is_wanted = (is_expected || is_limited && (has_failed || job.is_in_flight()))
+    let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
         && can_die(store, job)
         && !store.is_purged(job)
         && !handoff::is_replaced(store, &job.id);
@@ -107,8 +109,9 @@ pub(super) fn dead_letter_expired(
         let letter = store.make(letter);
         let holders = confirmed.intersection(store.jobs[letter].holders());
         store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
-        store.jobs[letter].flags.insert(JobFlags::ANNOUNCED);
-        store.set_due(letter, Due::Dequeued(Some(TAKEOVER)));
+        store.follow_legacy(letter, None, Stage::Dequeued, store.rt.now + TAKEOVER);
+        store.wake_in_time(letter);
+        replicator.watch(store, letter);
     }
     true
 }
@@ -137,7 +140,7 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     // The delivery that has just failed is not counted yet.
     let is_failing = match why {
         Death::MaxDeliveries | Death::Rejected | Death::OutOfTime => true,
-        Death::Expired => job.is_in_flight(),
+        Death::Expired => job.stage() == Stage::Leased,
         Death::Exhausted | Death::NoRoom => false,
     };
     let deliveries = store.failures_with(index, is_failing).to_string();
@@ -153,7 +156,15 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     }
     let mut extras = store.jobs.extras(job).for_another_job();
     extras.set(DEAD_LETTER, &metadata);
-    extras.remove(DIED_IN);
+    [DIED_IN, FIRST_TTL, STAYED].into_iter().for_each(|tag| extras.remove(tag));
+    if store.jobs.extras(job).get(STAYS).is_some() {
+        extras.set(STAYED, b"");
+    }
+    let ttl = job.expires_at.since(job.ctime.millis() + store.first_delay(index));
+    // The time of creation is by another node's clock.
+    if ttl.0 > policy.ttl.millis().0 + policy.ttl.millis().0 / 100 {
+        extras.set(FIRST_TTL, &ttl.0.to_le_bytes());
+    }
     let retry = retry_for_workers(store, job);
     if retry != policy.retry.unwrap_or_else(|| default_retry(policy.ttl.millis())) {
         extras.set(FIRST_RETRY, &retry.millis().0.to_le_bytes());

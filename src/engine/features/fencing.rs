@@ -1,10 +1,11 @@
 //! ACKJOB, NACK and WORKING with TOKEN: they act only for the worker that got the job last.
 //!
-//! Only a holder can check a token. A node without a replica forwards the command to all others, and the responsible holder
-//! runs it. So a worker may reconnect to any node. For THEN the holder only verifies the token, and the node goes on itself.
-//! If the responsible holder stays silent, the command is forwarded once more, and the next holder runs it.
+//! Only the job's owner can check a token. A node without a replica forwards the command to all others, and the owner runs it. So a
+//! worker may reconnect to any node. If no owner answers, one of the other holders is asked to acquire the job and run the command.
+//! For THEN the owner only verifies the token, and the node goes on itself.
 
-use super::{retry, worker};
+use super::job_commands::{Act, Caller, Context, JobCommands};
+use super::{replacing, retry, worker};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
@@ -13,7 +14,6 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
 use crate::engine::api::request::{AddUnique, Attempt, Failure, OnceAdded};
-use crate::engine::replication::Replicator;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::store::Store;
@@ -23,6 +23,8 @@ use crate::types::{Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, Un
 
 /// How long a node waits for the result of a forwarded command.
 const TIMEOUT: Millis = Millis(1000);
+/// The same if a holder has to acquire the job first.
+const ACQUIRING_TIMEOUT: Millis = Millis(3000);
 
 // The fields of a forwarded command and its result, beside TOKEN, RESULT, LAST_ERROR and PROGRESS.
 const COMMAND: Tag = Tag(1000);
@@ -31,11 +33,13 @@ const NUMBER: Tag = Tag(1002);
 const REFUSAL: Tag = Tag(1003);
 /// The IDs of the nodes that did not answer the first time.
 const SILENT: Tag = Tag(1004);
+/// In a result: the sender holds the job, but does not own it. In a command: the receiver is to acquire it.
+const HOLDER: Tag = Tag(1006);
 /// NACK's NOCOUNT. A holder of an earlier release ignores it, and counts the failure.
 const UNCOUNTED: Tag = Tag(1005);
 
 /// The options that [`Fenced`] has no field for: WORKING's PROGRESS, and NACK's NOCOUNT.
-type Options<'a> = (Option<&'a [u8]>, Attempt);
+pub(super) type Options<'a> = (Option<&'a [u8]>, Attempt);
 
 /// What a holder can refuse such a command with. The position in this list travels.
 const REFUSALS: [Refusal; 5] =
@@ -55,11 +59,21 @@ pub(crate) struct Forwards {
 
 #[derive(Debug)]
 struct Worker {
-    client: ClientId,
+    caller: Caller,
     id: JobId,
-    command: Extras<'static>,
+    command: WorkerCommand,
     /// The job that it adds with THEN.
     then: Option<Box<OwnedAdd>>,
+    /// A node that holds the job without owning it.
+    holder: Option<NodeIndex>,
+    /// A node has not answered, and may own the job or have run the command.
+    was_silent: bool,
+}
+
+impl Worker {
+    fn new(caller: Caller, id: JobId, command: WorkerCommand, then: Option<Box<OwnedAdd>>) -> Worker {
+        Worker { caller, id, command, then, holder: None, was_silent: false }
+    }
 }
 
 impl Forwards {
@@ -75,41 +89,73 @@ impl Forwards {
 impl Forwards {
     pub(crate) fn fenced(
         &mut self,
-        store: &mut Store,
-        replicator: &mut Replicator,
+        cx: &mut Context<'_>,
+        commands: &mut JobCommands,
         client: ClientId,
         request: &Fenced<'_>,
         options: Options<'_>,
-        out: &mut Effects,
     ) {
-        if !needs_holder(store, &request.id) {
-            let reply = run_fenced(store, replicator, request, options, out);
-            return out.reply(client, reply);
+        let (id, command) = (request.id, || WorkerCommand::new(Some(request.token), request.act, options));
+        if needs_holder(cx.store, &id) {
+            self.forward(
+                cx.store,
+                Worker::new(Caller::Client(client), id, command(), None),
+                peers(cx.store),
+                cx.out,
+            );
+        } else if cx.has_job(&id) {
+            let reply = run(cx, id, Some(request.token), request.act, options);
+            cx.out.reply(client, reply);
+        } else {
+            commands.block(cx, id, client, Act::Worker(command()));
         }
-        let worker = Worker { client, id: request.id, command: write_command(request, options), then: None };
-        self.forward(store, worker, peers(store), out);
     }
 
-    /// Asks the holders about the token of a THEN request that this node cannot check. Returns any other request.
+    /// Lets a THEN request wait whose token this node cannot check yet. Returns any other request.
     pub(super) fn verify_token<'a>(
         &mut self,
-        store: &mut Store,
+        cx: &mut Context<'_>,
+        commands: &mut JobCommands,
         client: ClientId,
         request: AddUnique<'a>,
-        out: &mut Effects,
     ) -> Option<AddUnique<'a>> {
         let (Some(OnceAdded::EndJob { id, .. }), Some(token)) =
             (&request.unique.once_added, request.job.extras.get(TOKEN))
         else {
             return Some(request);
         };
-        if !needs_holder(store, id) {
+        let id = *id;
+        if needs_holder(cx.store, &id) {
+            let command = WorkerCommand(Extras::NONE.with(COMMAND, VERIFY).with(TOKEN, token));
+            let worker =
+                Worker::new(Caller::Client(client), id, command, Some(Box::new(OwnedAdd::unique(request))));
+            self.forward(cx.store, worker, peers(cx.store), cx.out);
+        } else if cx.has_job(&id) {
             return Some(request);
+        } else {
+            commands.block(cx, id, client, Act::Then(Box::new(OwnedAdd::unique(request))));
         }
-        let (id, command) = (*id, Extras::NONE.with(COMMAND, VERIFY).with(TOKEN, token));
-        let then = Some(Box::new(OwnedAdd::unique(request)));
-        self.forward(store, Worker { client, id, command, then }, peers(store), out);
         None
+    }
+
+    /// Runs a command without arguments at the job's owner, wherever that is.
+    pub(super) fn run_at_owner(
+        &mut self,
+        cx: &mut Context<'_>,
+        commands: &mut JobCommands,
+        id: JobId,
+        caller: Caller,
+        word: &[u8],
+    ) {
+        let (store, command) = (&*cx.store, WorkerCommand(Extras::NONE.with(COMMAND, word)));
+        // An at-most-once job cannot be acquired.
+        let is_elsewhere =
+            !id.is_at_least_once() && store.jobs.find(&id).is_some_and(|index| !store.jobs[index].is_owned());
+        if needs_holder(store, &id) || is_elsewhere && !peers(store).is_empty() {
+            self.forward(cx.store, Worker::new(caller, id, command, None), peers(cx.store), cx.out);
+        } else {
+            commands.submit(cx, id, caller, Act::Worker(command));
+        }
     }
 
     pub(super) fn take_verified(&mut self) -> Vec<(Option<ClientId>, OwnedAdd)> {
@@ -117,18 +163,31 @@ impl Forwards {
     }
 
     fn forward(&mut self, store: &mut Store, worker: Worker, asked: NodeSet, out: &mut Effects) {
-        let (id, command) = (worker.id, worker.command.clone());
-        store.rt.blocked.insert(worker.client, WaitsFor::Nodes);
-        let request = self.rounds.begin(Some(worker), asked, asked, store.rt.now + TIMEOUT);
+        let (id, command) = (worker.id, worker.command.0.clone());
+        let deadline = store.rt.now + if command.get(HOLDER).is_some() { ACQUIRING_TIMEOUT } else { TIMEOUT };
+        if let Caller::Client(client) = worker.caller {
+            store.rt.blocked.insert(client, WaitsFor::Nodes);
+        }
+        let request = self.rounds.begin(Some(worker), asked, asked, deadline);
         self.rounds.reply(request, NodeIndex::MYSELF, |_| {});
-        store.rt.work_by(store.rt.now + TIMEOUT);
+        store.rt.work_by(deadline);
         store.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
     }
 
     /// A holder has answered, or none will.
     fn settle(&mut self, store: &mut Store, worker: Worker, reply: Option<Reply>, out: &mut Effects) {
-        let (client, stale) = (worker.client, Reply::Refused(Refusal::Stale));
+        let client = match worker.caller {
+            Caller::Client(client) => client,
+            Caller::Key(key) => {
+                return store.emit(replacing::answer(key, worker.id, &reply.unwrap_or(Reply::NoJob)));
+            }
+            _ => return,
+        };
+        let stale = store.why_over(Some(worker.id), Refusal::Stale);
         match (worker.then, reply) {
+            (None, None | Some(Reply::Refused(Refusal::Stale))) if worker.was_silent => {
+                store.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
+            }
             (None, reply) => store.rt.blocked.answer(client, reply.unwrap_or(stale), out),
             (Some(_), Some(Reply::Int(0))) => store.rt.blocked.answer(client, stale, out),
             (Some(mut then), reply) => {
@@ -141,23 +200,31 @@ impl Forwards {
         }
     }
 
-    /// If no holder has run the command, the worker must take the job for lost to it, whether all nodes have answered or not.
+    /// No owner has run the command: asks another holder, once.
     fn end_forward(&mut self, store: &mut Store, gathered: Gathered<Option<Worker>>, out: &mut Effects) {
-        match gathered {
-            Gathered::Partial(Some(mut worker), silent)
-                if worker.command.get(SILENT).is_none()
-                    && !peers(store).without(silent).is_empty()
-                    && store.rt.blocked.waits_for(worker.client).is_some() =>
-            {
-                let ids: Vec<u8> = silent.iter().flat_map(|node| *store.nodes.id(node).bytes()).collect();
-                worker.command.set(SILENT, &ids);
-                self.forward(store, worker, peers(store).without(silent), out);
-            }
-            Gathered::Complete(Some(worker)) | Gathered::Partial(Some(worker), _) => {
-                self.settle(store, worker, None, out)
-            }
-            Gathered::Complete(None) | Gathered::Partial(None, _) => {}
+        let (worker, silent) = match gathered {
+            Gathered::Complete(worker) => (worker, NodeSet::EMPTY),
+            Gathered::Partial(worker, silent) => (worker, silent),
+        };
+        let Some(mut worker) = worker else { return };
+        let unasked = store.nodes.alive().intersection(store.nodes.those_with(Features::EXTENSIONS));
+        worker.was_silent |= !silent.is_empty() || !peers(store).contains_all(unasked);
+        let legacy = if silent.is_empty() {
+            silent
+        } else {
+            peers(store).intersection(store.nodes.legacy()).without(silent)
+        };
+        let asked = worker.holder.map_or(legacy, NodeSet::only).intersection(peers(store));
+        if asked.is_empty()
+            || worker.command.0.get(HOLDER).is_some()
+            || matches!(worker.caller, Caller::Client(client) if store.rt.blocked.waits_for(client).is_none())
+        {
+            return self.settle(store, worker, None, out);
         }
+        let ids: Vec<u8> = silent.iter().flat_map(|node| *store.nodes.id(node).bytes()).collect();
+        worker.command.0.set(SILENT, &ids);
+        worker.command.0.set(HOLDER, b"");
+        self.forward(store, worker, asked, out);
     }
 
     /// A node has run a forwarded command, or has nothing to do with it.
@@ -172,8 +239,12 @@ impl Forwards {
         let refusal = result.get(REFUSAL).and_then(|code| REFUSALS.get(usize::from(*code.first()?)));
         let reply = result.integer(NUMBER).map(Reply::Int).or(refusal.map(|why| Reply::Refused(*why)));
         let mut answered = None;
-        let gathered =
-            self.rounds.reply(request, sender, |worker| answered = worker.take_if(|_| reply.is_some()));
+        let gathered = self.rounds.reply(request, sender, |worker| {
+            if let Some(worker) = worker.as_mut().filter(|_| result.get(HOLDER).is_some()) {
+                worker.holder.get_or_insert(sender);
+            }
+            answered = worker.take_if(|_| reply.is_some());
+        });
         if let Some(worker) = answered {
             self.settle(store, worker, reply, out);
         }
@@ -189,64 +260,93 @@ impl Forwards {
     }
 }
 
-fn run_fenced(
-    store: &mut Store,
-    replicator: &mut Replicator,
-    request: &Fenced<'_>,
+/// Runs a worker's command at the job's owner.
+fn run(
+    cx: &mut Context<'_>,
+    id: JobId,
+    token: Option<u64>,
+    act: FencedAct<'_>,
     (progress, attempt): Options<'_>,
-    out: &mut Effects,
 ) -> Reply {
-    let renews = matches!(request.act, FencedAct::Working { .. });
-    let job = store.jobs.find(&request.id).filter(|job| store.jobs[*job].phase != Phase::Ended);
-    let Some(job) = job.filter(|job| store.is_token_current(*job, request.token, renews)) else {
-        return store.why_over(Some(request.id), Refusal::Stale);
-    };
-    match request.act {
+    let Context { store, replicator, out, .. } = cx;
+    let renews = matches!(act, FencedAct::Working { .. });
+    let job = store.jobs.find(&id).filter(|job| store.jobs[*job].phase != Phase::Ended);
+    if token.is_some_and(|token| !job.is_some_and(|job| store.is_token_current(job, token, renews))) {
+        return store.why_over(Some(id), Refusal::Stale);
+    }
+    match act {
         FencedAct::Ack { result } => {
             store.hold_replies(Hold::Policy);
-            Reply::Int(replicator.ack_job(store, request.id, result, out).into())
+            Reply::Int(replicator.ack_job(store, id, result, out).into())
         }
-        FencedAct::Nack(failure) => {
-            Reply::Int(retry::give_back(store, replicator, job, failure, attempt, out).into())
-        }
-        FencedAct::Working { lease } => worker::working(store, Some(request.id), lease, progress, out),
+        FencedAct::Nack(failure) => Reply::Int(
+            job.is_some_and(|job| retry::give_back(store, replicator, job, failure, attempt, out)).into(),
+        ),
+        FencedAct::Working { lease } => worker::working(store, Some(id), lease, progress),
     }
 }
 
-/// Another node forwards the command of its worker.
-pub(crate) fn forward_message(
+impl JobCommands {
+    /// Another node forwards the command of its worker.
+    pub(crate) fn forward_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        sender: NodeIndex,
+        id: JobId,
+        request: u64,
+        command: &Extras<'_>,
+    ) {
+        let store = &*cx.store;
+        let job =
+            store.jobs.find(&id).map(|index| &store.jobs[index]).filter(|job| job.phase != Phase::Ended);
+        let runs = job.is_some_and(|job| match store.nodes.legacy().contains(sender) {
+            // It expects an answer from the holder that wins the comparison, too.
+            true => {
+                job.is_in_flight()
+                    || store.is_first_of(
+                        job.replicas.confirmed().intersection(asked_with(store, sender, command)),
+                        id,
+                    )
+            }
+            false => job.is_owned() || command.get(HOLDER).is_some(),
+        });
+        if runs {
+            let caller = Caller::Node { id: store.nodes.id(sender), request };
+            return self.submit(cx, id, caller, Act::Worker(WorkerCommand(command.to_static())));
+        }
+        let result = if job.is_some() { Extras::NONE.with(HOLDER, b"") } else { Extras::NONE };
+        cx.store.send_if_supported(
+            NodeSet::only(sender),
+            &Message::Forwarded { job: id, request, result },
+            cx.out,
+        );
+    }
+}
+
+/// The other nodes that a legacy node has forwarded a command to.
+fn asked_with(store: &Store, sender: NodeIndex, command: &Extras<'_>) -> NodeSet {
+    let silent = command.get(SILENT).unwrap_or_default().as_chunks().0.iter();
+    let silent = silent.filter_map(|id| store.nodes.find_member(&NodeId::from_bytes(*id)));
+    silent.chain([sender]).fold(store.nodes.responsive(), |nodes, node| nodes.without(NodeSet::only(node)))
+}
+
+pub(super) fn send_result(
     store: &mut Store,
-    replicator: &mut Replicator,
-    sender: NodeIndex,
-    id: JobId,
+    to: &NodeId,
+    job: JobId,
     request: u64,
-    command: &Extras<'_>,
+    reply: &Reply,
     out: &mut Effects,
 ) {
-    let mut others = store.nodes.responsive().without(NodeSet::only(sender));
-    let silent = command.get(SILENT).unwrap_or_default().as_chunks().0.iter();
-    silent
-        .filter_map(|id| store.nodes.find_member(&NodeId::from_bytes(*id)))
-        .for_each(|node| others.remove(node));
-    let is_responsible = store.jobs.find(&id).is_some_and(|index| {
-        let job = &store.jobs[index];
-        job.is_in_flight() || store.is_first_of(job.replicas.confirmed().intersection(others), id)
-    });
-    let attempt = command.get(UNCOUNTED).map_or(Attempt::Counted, |_| Attempt::Uncounted);
-    let reply = match command.get(COMMAND) {
-        _ if !is_responsible => None,
-        Some(VERIFY) => verify(store, &id, command),
-        _ => read_command(id, command)
-            .map(|fenced| run_fenced(store, replicator, &fenced, (command.get(PROGRESS), attempt), out)),
-    };
     let result = match reply {
-        Some(Reply::Int(number)) => Extras::NONE.with(NUMBER, &number.to_le_bytes()),
-        Some(Reply::Refused(why)) => {
-            Extras::NONE.with(REFUSAL, &[REFUSALS.iter().position(|known| *known == why).unwrap_or(0) as u8])
+        Reply::Int(number) => Extras::NONE.with(NUMBER, &number.to_le_bytes()),
+        Reply::Refused(why) => {
+            Extras::NONE.with(REFUSAL, &[REFUSALS.iter().position(|known| known == why).unwrap_or(0) as u8])
         }
         _ => Extras::NONE,
     };
-    store.send_if_supported(NodeSet::only(sender), &Message::Forwarded { job: id, request, result }, out);
+    let to = store.nodes.find_member(to).map_or(NodeSet::EMPTY, NodeSet::only);
+    store.send_if_supported(to, &Message::Forwarded { job, request, result }, out);
 }
 
 fn peers(store: &Store) -> NodeSet {
@@ -258,47 +358,60 @@ fn needs_holder(store: &Store, id: &JobId) -> bool {
     !peers(store).is_empty() && !store.remembers(id)
 }
 
-/// Whether the token of a command is current; `None` if the job is over.
-fn verify(store: &Store, id: &JobId, command: &Extras<'_>) -> Option<Reply> {
-    let job = store.jobs.find(id).filter(|job| store.jobs[*job].phase != Phase::Ended)?;
-    Some(Reply::Int(store.is_token_current(job, command.number(TOKEN)?, false).into()))
-}
+/// A worker's command as it is forwarded, or kept while its job is acquired.
+#[derive(Debug)]
+pub(super) struct WorkerCommand(Extras<'static>);
 
-fn write_command(request: &Fenced<'_>, (progress, attempt): Options<'_>) -> Extras<'static> {
-    let (word, span, text) = match request.act {
-        FencedAct::Ack { result } => ("ack", None, result.map(|result| (RESULT, result))),
-        FencedAct::Nack(Failure { delay, reason, dead }) => (
-            if dead { "dead" } else { "nack" },
-            delay,
-            reason.map(|reason| (LAST_ERROR, &reason[..reason.len().min(extras::MAX_ERROR_BYTES)])),
-        ),
-        FencedAct::Working { lease } => ("working", lease, progress.map(|text| (PROGRESS, text))),
-    };
-    let mut command = Extras::NONE.with(COMMAND, word.as_bytes());
-    command.set(TOKEN, &request.token.to_le_bytes());
-    if let Some(span) = span {
-        command.set(SPAN, &span.0.to_le_bytes());
+impl WorkerCommand {
+    pub(super) fn new(
+        token: Option<u64>,
+        act: FencedAct<'_>,
+        (progress, attempt): Options<'_>,
+    ) -> WorkerCommand {
+        let (word, span, text) = match act {
+            FencedAct::Ack { result } => ("ack", None, result.map(|result| (RESULT, result))),
+            FencedAct::Nack(Failure { delay, reason, dead }) => (
+                if dead { "dead" } else { "nack" },
+                delay,
+                reason.map(|reason| (LAST_ERROR, &reason[..reason.len().min(extras::MAX_ERROR_BYTES)])),
+            ),
+            FencedAct::Working { lease } => ("working", lease, progress.map(|text| (PROGRESS, text))),
+        };
+        let mut command = Extras::NONE.with(COMMAND, word.as_bytes());
+        token.iter().for_each(|token| command.set(TOKEN, &token.to_le_bytes()));
+        span.iter().for_each(|span| command.set(SPAN, &span.0.to_le_bytes()));
+        text.iter().for_each(|(tag, text)| command.set(*tag, text));
+        if attempt == Attempt::Uncounted {
+            command.set(UNCOUNTED, b"");
+        }
+        WorkerCommand(command)
     }
-    if let Some((tag, text)) = text {
-        command.set(tag, text);
-    }
-    if attempt == Attempt::Uncounted {
-        command.set(UNCOUNTED, b"");
-    }
-    command
-}
 
-fn read_command<'a>(id: JobId, command: &'a Extras<'_>) -> Option<Fenced<'a>> {
-    let span = command.number(SPAN).map(|span| Span32::new(Millis(span)).millis());
-    let act = match command.get(COMMAND)? {
-        b"ack" => {
-            FencedAct::Ack { result: command.get(RESULT).filter(|result| result.len() <= extras::MAX_RESULT) }
-        }
-        word @ (b"nack" | b"dead") => {
-            FencedAct::Nack(Failure { delay: span, reason: command.get(LAST_ERROR), dead: word == b"dead" })
-        }
-        b"working" => FencedAct::Working { lease: span },
-        _ => return None,
-    };
-    Some(Fenced { id, token: command.number(TOKEN)?, act })
+    /// A command that only a later version knows has no result.
+    pub(super) fn run(&self, cx: &mut Context<'_>, id: JobId) -> Reply {
+        let (command, token) = (&self.0, self.0.number(TOKEN));
+        let span = command.number(SPAN).map(|span| Span32::new(Millis(span)).millis());
+        let act = match command.get(COMMAND).unwrap_or_default() {
+            b"ack" => FencedAct::Ack {
+                result: command.get(RESULT).filter(|result| result.len() <= extras::MAX_RESULT),
+            },
+            word @ (b"nack" | b"dead") => FencedAct::Nack(Failure {
+                delay: span,
+                reason: command.get(LAST_ERROR),
+                dead: word == b"dead",
+            }),
+            b"working" => FencedAct::Working { lease: span },
+            replacing::SUSPEND => return replacing::suspend(cx.store, &id),
+            replacing::RESUME => return replacing::resume(cx.store, &id),
+            VERIFY => {
+                let job = cx.store.jobs.find(&id).filter(|job| cx.store.jobs[*job].phase != Phase::Ended);
+                let is_current =
+                    job.zip(token).map(|(job, token)| cx.store.is_token_current(job, token, false));
+                return is_current.map_or(Reply::NoJob, |is_current| Reply::Int(is_current.into()));
+            }
+            _ => return Reply::NoJob,
+        };
+        let attempt = command.get(UNCOUNTED).map_or(Attempt::Counted, |_| Attempt::Uncounted);
+        run(cx, id, token, act, (command.get(PROGRESS), attempt))
+    }
 }

@@ -22,7 +22,7 @@ impl FeatureSet {
             }
             Lifecycle::PolicyChanged => {
                 self.subscriptions.subscriptions_have_changed(store);
-                self.resumption.look_for_suspended_jobs(store, out);
+                self.resumption.look_for_suspended_jobs(store);
             }
             Lifecycle::Restored => {
                 self.schedules.load_schedules(store);
@@ -31,7 +31,7 @@ impl FeatureSet {
             }
             Lifecycle::Flushed => {
                 self.moves = Moves::default();
-                self.commits = Default::default();
+                self.commands.flush(store, out);
                 self.replays.clear();
                 self.end_waits.forget_subscriptions(store);
                 self.joining.jobs_were_flushed();
@@ -79,7 +79,7 @@ impl FeatureSet {
         out: &mut Effects,
     ) {
         self.purges.go_on_purging(store, replicator, out);
-        self.resumption.resume_suspended_jobs(store, out);
+        self.resumption.resume_suspended_jobs(store);
         self.missed_bindings.hand_off_missed_jobs(store, replicator, out);
         self.end_waits.poll_for_due_ends(store, out);
         self.schedules.run_schedules(store, replicator, searches, out);

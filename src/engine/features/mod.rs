@@ -7,12 +7,14 @@ pub(crate) mod commits;
 pub(crate) mod dead_letter;
 pub(crate) mod fencing;
 pub(crate) mod history;
+pub(crate) mod job_commands;
 pub(crate) mod joining;
 pub(crate) mod lifecycle;
 pub(crate) mod overflow;
 pub(crate) mod prepared;
 pub(crate) mod qconf;
 pub(crate) mod query;
+mod replacing;
 pub(crate) mod retry;
 pub(crate) mod schedules;
 pub(crate) mod timers;
@@ -53,7 +55,7 @@ pub(crate) struct FeatureSet {
     pub(crate) missed_bindings: MissedBindings,
     pub(crate) forwards: Forwards,
     pub(crate) catch_ups: catch_up::CatchUps,
-    pub(crate) commits: commits::Commits,
+    pub(crate) commands: job_commands::JobCommands,
     pub(crate) joining: Joining,
     pub(crate) transfers: Transfers,
 }

@@ -43,7 +43,7 @@ fn end_excess(store: &mut Store, replicator: &mut Replicator, name: QueueId, out
             continue;
         }
         let id = store.jobs[index].id;
-        replicator.acknowledge_by_id(store, id, EndReason::Dropped, out);
+        replicator.end_by_id(store, id, EndReason::Dropped, out);
     }
 }
 

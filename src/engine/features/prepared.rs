@@ -5,8 +5,8 @@
 //! it died, a question appears in a queue of its own: a job with the same body, which names the prepared job. Whoever answers it
 //! looks into the database and says ENQUEUE or CANCEL instead of the producer.
 //!
-//! When each question is due follows from the time of the job's creation, and its ID from its number. So the holders of the job need not
-//! agree on who asks. Until the commit, the job's `additional_deliveries` counts the questions that were due while this node ran.
+//! When each question is due follows from the time of the job's creation, and its ID from its number. So a new owner of the job does not
+//! ask it again. Until the commit, the job's `additional_deliveries` counts the questions that were asked.
 
 use super::topics::fan_out;
 use crate::bus::Counts;
@@ -16,17 +16,18 @@ use crate::engine::admission::origin::Origin;
 use crate::engine::admission::unique::resolve;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::request::AddJob;
-use crate::engine::replication::Replicator;
 use crate::engine::replication::pending::Then;
+use crate::engine::replication::{Replicator, cancel};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
-use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
+use crate::engine::store::job::JobFlags;
 use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{ATTRIBUTES, FIRST_DELAY, PREPARED, set_attribute};
+use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
 /// How often is asked before a prepared job is given up.
@@ -72,31 +73,30 @@ pub(super) fn commit_prepared(
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    if store.jobs[index].phase == Phase::Replicating {
+    if store.jobs[index].phase == Phase::Replicating || !store.jobs[index].is_owned() {
         return false;
     }
     store.hold_replies(Hold::Policy);
     if !resolve::claim_key_here(store, replicator, index, out) {
         // Another job has got its key meanwhile, and stands for it.
-        replicator.ack_known(store, index, EndReason::Dropped, out);
+        replicator.end_known(store, index, EndReason::Dropped, out);
         return true;
     }
     store.commit(index);
     let job = &store.jobs[index];
     let delay = Millis(store.jobs.extras(job).number(FIRST_DELAY).unwrap_or(0));
-    let (holders, left) =
-        (job.holders(), Millis(delay.0.saturating_sub(store.rt.now.since(job.ctime.millis()).0)));
+    let left = Millis(delay.0.saturating_sub(store.rt.now.since(job.ctime.millis()).0));
     if left > Millis(0) {
         // The other holders learn by this that it is prepared no more.
         store.jobs[index].flags.remove(JobFlags::ANNOUNCED);
         store.set_due(index, Due::In(left));
-        store.tell_that_held_to(holders, index, left, Counts::NONE, out);
+        store.announce(index, Counts::NONE);
     } else if !(fan_out::has_missed_binding(store, job)
         && fan_out::enter_topic_again(store, replicator, index, out))
     {
-        // They learn it by QUEUED.
+        // So the queueing is announced.
         store.jobs[index].flags.insert(JobFlags::ANNOUNCED);
-        store.queue(index, Cause::First, out);
+        store.queue(index, Cause::First);
     }
     true
 }
@@ -110,22 +110,19 @@ pub(crate) fn check_on_prepared(
 ) {
     let job = &store.jobs[index];
     let Some(first) = store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
-    let (question, mut next_at) = last_due(job.ctime.millis(), first, store.rt.now);
+    let (question, next_at) = last_due(job.ctime.millis(), first, store.rt.now);
     // Nobody could answer the questions that were due while this node was down, or that its clock has skipped.
     let asked = u32::from(job.additional_deliveries);
     if question.is_some_and(|question| question.number.min(asked) >= MOST_QUESTIONS) {
-        replicator.ack_known(store, index, EndReason::Unanswered, out);
+        replicator.end_known(store, index, EndReason::Unanswered, out);
         return;
-    }
-    if !job.id.is_from(&store.nodes.me()) {
-        // The node that added it asks first.
-        next_at = next_at + SHORTEST_PATIENCE + store.jitter();
     }
     store.set_due(index, Due::In(next_at.since(store.rt.now)));
     store.mark_changed(index, Change::Standing);
     if let Some(question) = question {
         let job = &mut store.jobs[index];
         job.additional_deliveries = job.additional_deliveries.saturating_add(1);
+        store.announce(index, Counts::NONE);
         add_status_check(store, replicator, index, question, out);
     }
 }
@@ -165,7 +162,7 @@ fn add_status_check(
     );
 }
 
-/// A prepared job is committed or has ended: withdraws its status checks, unless a worker has them.
+/// A prepared job is committed or has ended: withdraws its status checks. One that a worker has is not retried.
 pub(crate) fn withdraw_status_checks(
     store: &mut Store,
     replicator: &mut Replicator,
@@ -181,8 +178,11 @@ pub(crate) fn withdraw_status_checks(
         let Some(check) = store.jobs.find(&status_check_id(job, &queue, number)) else { continue };
         match store.jobs[check].phase {
             Phase::Replicating => replicator.abandon(store, check, out),
-            Phase::Ended | Phase::Leased => {}
-            _ => _ = replicator.ack_known(store, check, EndReason::Cancelled, out),
+            Phase::Ended => {}
+            _ if store.jobs[check].stage() == Stage::Leased => {
+                cancel::forbid_retry(store, store.jobs[check].id, out)
+            }
+            _ => _ = replicator.end_known(store, check, EndReason::Cancelled, out),
         }
     }
 }

@@ -8,18 +8,16 @@ use rand::Rng as _;
 use super::dead_letter::{self, Death};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::Backoff;
-use crate::engine::api::reply::Reply;
 use crate::engine::api::request::{Attempt, Failure};
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::details::job_ids;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{BACKOFF, MAX_DELIVERIES};
 use crate::types::value::Value as _;
-use crate::types::{ArgList, ExpBackoff, Millis};
+use crate::types::{EndReason, ExpBackoff, Millis};
 
 /// How often a job is tried, and how long it waits in between.
 #[derive(Clone, Copy, Debug)]
@@ -29,27 +27,7 @@ pub(crate) struct RetryRules {
     backoff: Backoff,
 }
 
-/// NACK: how many of the jobs were given back.
-pub(crate) fn nack_jobs(
-    store: &mut Store,
-    replicator: &mut Replicator,
-    ids: ArgList<'_>,
-    failure: Failure<'_>,
-    attempt: Attempt,
-    out: &mut Effects,
-) -> Reply {
-    let mut count = 0;
-    for id in job_ids(ids) {
-        count += i64::from(
-            store
-                .jobs
-                .find(&id)
-                .is_some_and(|index| give_back(store, replicator, index, failure, attempt, out)),
-        );
-    }
-    Reply::Int(count)
-}
-
+/// NACK. False if the job cannot be given back.
 pub(crate) fn give_back(
     store: &mut Store,
     replicator: &mut Replicator,
@@ -61,14 +39,14 @@ pub(crate) fn give_back(
     let is_possible = match store.jobs[index].phase {
         Phase::Leased | Phase::Standby | Phase::Delayed | Phase::Suspended => true,
         // Whoever knows that a job cannot be done may say so late.
-        Phase::Queued | Phase::BackingOff | Phase::HandingOff | Phase::Reserved => failure.dead,
+        Phase::Queued | Phase::BackingOff | Phase::HandingOff => failure.dead,
         Phase::Replicating | Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => false,
     };
-    if !is_possible {
+    if !is_possible || !store.jobs[index].is_owned() {
         return false;
     }
     if let Some(error) = failure.reason {
-        store.record_error(index, error, out);
+        store.record_error(index, error);
     }
     // An at-most-once job has had its only delivery.
     if attempt == Attempt::Uncounted && !failure.dead && !store.jobs[index].is_at_most_once() {
@@ -102,12 +80,12 @@ fn postpone(
     {
         return true;
     }
-    // A standby holder does not know of the first delivery.
+    // The job may have been taken from an owner that had delivered it in silence.
     store.jobs[index].flags.insert(JobFlags::ANNOUNCED);
     if delay > Millis(0) {
-        store.hold_back(index, Cause::Command, delay, out)
+        store.hold_back(index, Cause::Command, delay)
     } else {
-        store.queue(index, Cause::Command, out)
+        store.queue(index, Cause::Command)
     }
 }
 
@@ -156,6 +134,9 @@ fn try_again_later(
     wish: Option<Millis>,
     out: &mut Effects,
 ) -> bool {
+    if store.cancelled.contains(&{ store.jobs[index].id }, store.rt.now) {
+        return replicator.end_known(store, index, EndReason::Cancelled, out);
+    }
     let (failures, rules) = (store.failures_with(index, true).max(1), retry_rules(store, index));
     if rules.max_deliveries > 0
         && failures >= rules.max_deliveries
@@ -173,18 +154,18 @@ fn try_again_later(
         return true;
     }
     if rules.max_deliveries > 0 && !store.jobs[index].is_at_most_once() {
-        store.begin_counting_deliveries(index, failures, out);
+        store.begin_counting_deliveries(index, failures);
     }
     if cause == Cause::Timer {
-        store.record_timeout(index, out);
+        store.record_timeout(index);
     }
     if delay > Millis(0) {
-        store.hold_back(index, cause, delay, out)
+        store.hold_back(index, cause, delay)
     } else if cause == Cause::Timer && store.policy(store.jobs[index].queue).pause.input {
         store.suspend(index, cause);
         true
     } else {
-        store.queue(index, cause, out)
+        store.queue(index, cause)
     }
 }
 

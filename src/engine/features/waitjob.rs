@@ -168,7 +168,9 @@ impl EndWaits {
                 }
                 JobEnd::Unknown if answers.is_held && !asks_holders => {}
                 JobEnd::Unknown => {
-                    *answers = Answers { unanswered: answers.unanswered + 1, is_held: false };
+                    let unanswered =
+                        if may_be_held_out_of_reach(store, id) { 0 } else { answers.unanswered + 1 };
+                    *answers = Answers { unanswered, is_held: false };
                     wait.asked += 1;
                     outcome::ask_for_end(store, *id, out);
                 }
@@ -304,6 +306,12 @@ impl EndWaits {
             polled += self.poll_for_ends(store, client, JOBS_PER_STEP, out).max(1);
         }
     }
+}
+
+/// Whether a node that may hold the job cannot be asked: one that has not failed yet, or the one that added the job.
+fn may_be_held_out_of_reach(store: &Store, id: &JobId) -> bool {
+    let away = store.nodes.members().without(store.nodes.acquainted()).union(store.nodes.unresponsive());
+    away.iter().any(|node| store.nodes.alive().contains(node) || id.is_from(&store.nodes.id(node)))
 }
 
 /// The outcome of a job without its retained body, which WAITJOB does not return.

@@ -1,16 +1,14 @@
 //! The commands that move a job between its queue and a worker: DEQUEUE and WORKING.
 
-use crate::engine::api::effect::Effects;
+use crate::bus::Counts;
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
 use crate::engine::store::job::Job;
 use crate::engine::store::journal::Change;
 use crate::engine::store::lifecycle::due::{Due, time_to_requeue};
 use crate::engine::store::phase::Phase;
-use crate::types::extras::FIRST_DELAY;
-use crate::types::{ArgList, Extras, JobId, Millis, NodeId, UnixMillis};
+use crate::types::{ArgList, JobId, Millis, NodeId, UnixMillis};
 
 /// DEQUEUE: how many of the jobs were taken out of their queues.
 pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
@@ -20,6 +18,7 @@ pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
         let left = time_to_requeue(&store.jobs[index], store.rt.now);
         if store.take_out_of_queue(index) {
             store.set_due(index, Due::Dequeued(left));
+            store.announce(index, Counts::NONE);
             count += 1;
         }
     }
@@ -32,7 +31,6 @@ pub(crate) fn working(
     id: Option<JobId>,
     lease: Option<Millis>,
     progress: Option<&[u8]>,
-    out: &mut Effects,
 ) -> Reply {
     let Some(index) = id.and_then(|id| store.jobs.find(&id)) else {
         return store.why_over(id, Refusal::UnknownJob);
@@ -43,46 +41,38 @@ pub(crate) fn working(
     }
     match store.policy(job.queue).working_limit {
         None if lease.is_none()
-            && is_half_over(job, store.jobs.extras(job), store.nodes.me(), store.rt.now) =>
+            && is_half_over(job, store.first_delay(index), store.nodes.me(), store.rt.now) =>
         {
             return Reply::Refused(Refusal::TooLate);
         }
-        Some(limit) if store.rt.now.since(job.ctime.millis()) > limit.millis() => {
+        Some(limit) if store.rt.now.since(job.ctime.millis() + store.first_delay(index)) > limit.millis() => {
             return Reply::Refused(Refusal::OlderThanWorkingLimit);
         }
         _ => {}
     }
     let seconds = lease.unwrap_or(job.retry.millis()).secs_ceil() as i64;
-    // No worker can have a prepared job, and the other holders would take WORKING for its commit.
-    if job.phase != Phase::Replicating && !store.stands_apart(index) {
-        renew_lease(store, index, lease, out);
-        if let Some(text) = progress {
-            store.report_progress(index, text, out);
-        }
+    // No worker can have a prepared job, and legacy holders would take WORKING for its commit.
+    if job.phase != Phase::Replicating && job.is_owned() && !store.stands_apart(index) {
+        store.take_out_of_queue(index);
+        store.set_due(index, Due::Renewed(lease));
+        store.mark_changed(index, Change::Standing);
+        progress.iter().for_each(|text| store.set_progress(index, text));
+        store.announce(index, Counts::NONE);
     }
     Reply::Int(seconds)
-}
-
-/// A worker of this node goes on with the job; the other holders wait.
-fn renew_lease(store: &mut Store, index: JobIndex, lease: Option<Millis>, out: &mut Effects) {
-    store.take_out_of_queue(index);
-    store.set_due(index, Due::Renewed(lease));
-
-    store.mark_changed(index, Change::Standing);
-    store.tell_leased(store.jobs[index].holders(), index, out);
 }
 
 /// Whether more than half of a job's life is over, counted from its due time.
 ///
 /// The time of creation is by the clock of the node that made the job, which may differ by minutes.
 /// Other nodes go by the ID, which tells the whole life in minutes; lives that it cannot tell are measured by the clocks.
-fn is_half_over(job: &Job, extras: &Extras<'_>, me: NodeId, now: UnixMillis) -> bool {
+fn is_half_over(job: &Job, delay: Millis, me: NodeId, now: UnixMillis) -> bool {
     // The lowest bit tells something else. Rather a minute too long than too short for the worker.
     const LONGEST: u16 = u16::MAX - 1;
     let life = match job.id.ttl_minutes() & !1 {
         minutes @ 2..LONGEST if !job.id.is_from(&me) => Millis::from_secs(u64::from(minutes) * 60),
         _ => job.expires_at.since(job.ctime.millis()),
     };
-    let life = life.0.saturating_sub(extras.number(FIRST_DELAY).unwrap_or(job.delay.millis().0));
+    let life = life.0.saturating_sub(delay.0);
     life.saturating_sub(job.expires_at.since(now).0) > life / 2
 }

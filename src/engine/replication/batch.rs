@@ -257,7 +257,7 @@ impl Replicator {
             let is_new =
                 store.jobs.find(&job.id).is_none() && !store.recently_removed.contains(&job.id, store.rt.now);
             if is_new && !purged {
-                replica::keep_copy_of(store, job.image(first), Some(name), holders);
+                self.keep_copy(store, sender, job.image(first), Some(name), holders);
                 kept.push(job.id);
             } else {
                 self.repl_job(store, sender, job.image(first), Confirm::Kept, out);
@@ -288,7 +288,7 @@ fn send_together(store: &mut Store, jobs: &[JobIndex], out: &mut Effects) {
     if receivers.is_empty() {
         return;
     }
-    let image = store.image_of(*first, copy::delay_for_copies(store, *first), out);
+    let image = store.image_of(*first, copy::delay_for_copies(store, *first), false, out);
     let siblings = out.add_siblings(others.iter().map(|index| {
         let job = &store.jobs[*index];
         (job.id, job.ctime, &job.body)

@@ -171,7 +171,9 @@ impl Replicator {
         let untouched = |id: &JobId| {
             store.jobs.find(id).filter(|index| {
                 let job = &store.jobs[*index];
-                (job.phase == Phase::Standby || job.phase.is_parked())
+                !job.is_owned()
+                    && job.phase != Phase::Ended
+                    && job.term() == 0
                     && !job.flags.contains(JobFlags::DELIVERED)
                     && (job.phase == Phase::Prepared || (job.nacks, job.additional_deliveries) == (0, 0))
             })

@@ -3,10 +3,11 @@
 //! CANCEL is an acknowledgement with another reason, and reaches all holders the same way. Each holder of a purged job
 //! removes its own replica. Workers learn of both from the reply to WORKING.
 
-use super::{Replicator, ack};
+use super::Replicator;
+use super::ends::collect;
+use crate::bus::Features;
 use crate::bus::internal::Message;
-use crate::bus::{Features, Notice};
-use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -26,12 +27,12 @@ impl Replicator {
             store.cancelled.insert(id, store.rt.now);
             tell_cancelled(store, &[id], out);
         }
-        store.recently_removed.insert(id, store.rt.now);
+        store.recently_removed.insert_with(id, Some(EndReason::Purged), store.rt.now);
         let job = &store.jobs[index];
         let able = store.nodes.those_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
         if !able.contains_all(job.holders()) && !job.is_at_most_once() {
             store.acknowledge(index, EndReason::Purged);
-            ack::collect(store, index, out);
+            collect::collect(store, index, out);
         } else if store.is_counted_here(index) {
             store.end(index, EndReason::Purged);
         } else {
@@ -53,21 +54,19 @@ impl Replicator {
         // First, so that the holders know why the jobs end.
         tell_cancelled(store, ids, out);
         ids.iter().for_each(|id| self.abandon_successor(store, id, out));
-        ids.iter().map(|id| i64::from(self.acknowledge_by_id(store, *id, EndReason::Cancelled, out))).sum()
+        ids.iter().map(|id| i64::from(self.end_by_id(store, *id, EndReason::Cancelled, out))).sum()
     }
 
-    /// CANCELLED: another node has cancelled these jobs. Their acknowledgements follow.
-    pub(crate) fn cancelled_message(&mut self, store: &mut Store, ids: &[JobId], out: &mut Effects) {
-        store.jobs_were_cancelled(ids);
-        for id in ids {
-            self.abandon_successor(store, id, out);
-            // The replica of an at-most-once job does not list its creator, which would send the job again.
-            if let Some(index) = store.jobs.find(id)
-                && store.jobs[index].phase == Phase::Replicating
-                && store.jobs[index].is_at_most_once()
-            {
-                self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
-            }
+    /// Another node has cancelled a job, whose end follows.
+    pub(crate) fn note_cancelled(&mut self, store: &mut Store, id: &JobId, out: &mut Effects) {
+        store.jobs_were_cancelled(&[*id]);
+        self.abandon_successor(store, id, out);
+        // The replica of an at-most-once job does not list its creator, which would send the job again.
+        if let Some(index) = store.jobs.find(id)
+            && store.jobs[index].phase == Phase::Replicating
+            && store.jobs[index].is_at_most_once()
+        {
+            self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
         }
     }
 
@@ -86,16 +85,19 @@ impl Replicator {
     }
 }
 
+/// A running job ends when its attempt does, at whichever node owns it then.
+pub(crate) fn forbid_retry(store: &mut Store, id: JobId, out: &mut Effects) {
+    store.jobs_were_cancelled(&[id]);
+    tell_cancelled(store, &[id], out);
+}
+
 /// Tells all nodes that these jobs are cancelled, since their workers may ask any of them.
 fn tell_cancelled(store: &mut Store, ids: &[JobId], out: &mut Effects) {
-    for node in store.nodes.those_with(Features::SKIPS).iter() {
-        let message = Message::Cancelled { jobs: ids.to_vec() };
-        store.nodes.send(node, Outgoing::Other(Box::new(message)), out);
-    }
+    store.send_if_supported(store.nodes.members(), &Message::Cancelled { jobs: ids.to_vec() }, out);
 }
 
 /// A node sends a job of a queue that was purged after the job was created: it is over, and the sender shall know.
 pub(crate) fn refuse_purged(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-    store.recently_removed.insert(id, store.rt.now);
-    store.tell(sender, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
+    store.recently_removed.insert_with(id, Some(EndReason::Purged), store.rt.now);
+    collect::answer_for_the_gone(store, sender, id, out);
 }

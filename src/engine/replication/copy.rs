@@ -4,12 +4,11 @@
 //! While a client waits for the copies of its job, the job is in state `WaitReplication`, and its requeue time is
 //! when more is done about it: there is one clock per job.
 
+use super::ends::collect;
+use super::ownership::{self, transfer};
 use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
-use super::release::{self, Releases};
-use super::{Replicator, ack, batch_parts, create, offers, repair};
-use crate::bus::Notice;
-use crate::bus::internal::Message;
+use super::{Replicator, batch_parts, create, legacy, offers, repair};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::Replication;
@@ -22,6 +21,7 @@ use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::phase::Phase;
+use crate::types::ownership::Stage;
 use crate::types::{ExpBackoff, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// RC1 checks timeouts on a tick of this length, so its clients got away with shorter ones.
@@ -35,9 +35,6 @@ const SLOWEST_TRY: Millis = Millis(800);
 
 /// How long a node that keeps no copies tries to place a job whose producer does not wait.
 const PLACING: Millis = Millis(1000);
-
-/// A job that lives no longer than this is not copied again.
-const WORTH_COPYING: Millis = Millis(1000);
 
 /// How long a job of ADDJOB without REPLICATE waits for a node that does not answer. Then fewer copies are enough.
 const SETTLING: Millis = Millis(1000);
@@ -83,7 +80,8 @@ impl Replicator {
     /// Finds other nodes for a job that was added without waiting to a node that keeps no copies. The job stays here
     /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
     pub(super) fn place_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let (deadline, fewest) = (store.rt.now + PLACING, u32::from(store.jobs[index].replicate));
+        let possible = if store.nodes.is_leaving() { store.nodes.members().len().max(1) } else { u32::MAX };
+        let (deadline, fewest) = (store.rt.now + PLACING, possible.min(store.jobs[index].replicate.into()));
         let waiting =
             Waiting { then: Then::Nothing, deadline, fewest, settles_at: deadline, reserves_room: true };
         self.begin_copying(store, index, waiting, out);
@@ -205,24 +203,24 @@ impl Replicator {
     pub(crate) fn give_up(&mut self, store: &mut Store, index: JobIndex, why: Refusal, out: &mut Effects) {
         let then = self.end_waiting(store, index);
         self.not_created(store, then, why, out);
-        ack::delete_everywhere(store, index, out);
+        collect::delete_everywhere(store, index, out);
     }
 
     /// The client that waits for copies has gone: nobody learns the job's ID.
     pub(crate) fn abandon(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         self.end_waiting(store, index);
-        ack::delete_everywhere(store, index, out);
+        collect::delete_everywhere(store, index, out);
     }
 
     /// GOTJOB: a node keeps a copy.
     pub(crate) fn got_job(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
         let Some(index) = store.jobs.find(&id) else {
-            return ack::answer_for_the_gone(store, sender, id, out);
+            return collect::answer_for_the_gone(store, sender, id, out);
         };
         let job = &store.jobs[index];
         let phase = job.phase;
         if phase == Phase::Ended {
-            return ack::tell_of_ack(store, sender, index, out);
+            return collect::tell_of_end(store, sender, index, out);
         }
         if job.waits_for_disks() && !store.nodes.those_with(DISKS).contains(sender) {
             return store.add_holders(index, NodeSet::only(sender));
@@ -232,8 +230,8 @@ impl Replicator {
             if self.has_copies(store, index) {
                 self.replicated(store, index, out);
             }
-        } else if release::awaits_reservation(store, index) {
-            self.reservation_confirmed(store, sender, index, out);
+        } else if transfer::awaits_reservation(store, index) {
+            transfer::hand_over(store, index, sender, out);
         } else if store.nodes.is_leaving() {
             self.copied_elsewhere(store, index, out);
         }
@@ -261,29 +259,31 @@ impl Replicator {
     #[inline]
     pub(super) fn set_free(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let keeps = store.jobs[index].holders().contains(NodeIndex::MYSELF);
-        if !keeps && set_free_elsewhere(store, &mut self.releases, index, delay_left(store, index), out) {
-            store.count_passed_on(index);
-            let job = &store.jobs[index];
-            if job.lacks_copies()
-                && let Some(holder) =
-                    job.replicas.confirmed().intersection(store.nodes.linked()).iter().next()
-            {
-                store.send_if_supported(NodeSet::only(holder), &Message::LacksReplicas { job: job.id }, out);
-            }
-            store.drop_record(index);
-        } else {
-            // If nobody can be told to queue it, it is better here than nowhere.
-            self.come_into_being(store, index, out);
+        // If nobody can take it, it is better here than nowhere.
+        if keeps || !self.hand_on_new(store, index, out) {
+            self.come_into_being(store, index);
         }
     }
-}
 
-/// What the wait for replicas has left of a new job's delay. The first replicas have counted from the start.
-fn delay_left(store: &Store, index: JobIndex) -> Span32 {
-    let (job, now) = (&store.jobs[index], store.rt.now);
-    let left = job.end_of_delay(now).since(now);
-    // A short wait leaves whole seconds as they are, which is all that RC1 can be told.
-    if job.delay.millis().0 - left.0 < NEXT_TRY.0 { job.delay } else { Span32::new(left) }
+    /// HOLDERS: these nodes may hold the job too. No nodes: the sender does not know the job.
+    pub(crate) fn holders_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        nodes: &[NodeId],
+        out: &mut Effects,
+    ) {
+        match store.jobs.find(&id) {
+            Some(index) if nodes.is_empty() && self.owner_has_deleted(store, sender, index) => {}
+            _ if nodes.is_empty() => self.lack_message(store, sender, id, out),
+            Some(index) => {
+                learn_holders(store, index, nodes, out);
+                repair::check_replicas(store, index);
+            }
+            None => ownership::disown(store, sender, id, out),
+        }
+    }
 }
 
 /// What is known of a job made from this draft while it waits for its replicas.
@@ -305,7 +305,7 @@ pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis
 /// Acknowledgements of RC1 compare how many holders there are and not who they are. New holders must therefore make
 /// themselves known to those that speak only its dialect, which one that speaks only that itself does not do.
 pub(super) fn copy_to_more(store: &mut Store, index: JobIndex, missing: u32, out: &mut Effects) {
-    let all_extended = old_holders(store, index).is_empty();
+    let all_extended = legacy::rc1_holders(store, index).is_empty();
     send_copies(
         store,
         index,
@@ -313,20 +313,6 @@ pub(super) fn copy_to_more(store: &mut Store, index: JobIndex, missing: u32, out
         if all_extended { Resend::Unconfirmed } else { Resend::ToExtended },
         out,
     );
-}
-
-/// Other holders that speak only RC1's dialect, as far as is known.
-pub(super) fn old_holders(store: &Store, index: JobIndex) -> NodeSet {
-    let extended = store.nodes.extended().union(NodeSet::only(NodeIndex::MYSELF));
-    store.jobs[index].holders().without(extended)
-}
-
-/// Tells holders among these nodes that speak only RC1's dialect that this one is a holder: WILLQUEUE does so.
-pub(super) fn make_myself_known(store: &mut Store, index: JobIndex, to: NodeSet, out: &mut Effects) {
-    let (id, at_most_once) = (store.jobs[index].id, store.jobs[index].is_at_most_once());
-    if !at_most_once {
-        store.tell_all(old_holders(store, index).intersection(to), id, Notice::WillQueue, out);
-    }
 }
 
 /// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. True if
@@ -366,8 +352,16 @@ fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, 
     let moves_from_disk = resend != Resend::No && store.nodes.is_leaving() && store.has_file();
     let disks = if moves_from_disk { store.nodes.those_with(DISKS) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(store.takers_of(index));
-    if !receivers.is_empty() {
-        let image = store.image_of(index, delay, out);
+    let informed = if store.needs_report(index) {
+        receivers.intersection(store.nodes.current())
+    } else {
+        NodeSet::EMPTY
+    };
+    for (receivers, with_report) in [(informed, true), (receivers.without(informed), false)] {
+        if receivers.is_empty() {
+            continue;
+        }
+        let image = store.image_of(index, delay, with_report, out);
         for node in receivers.iter() {
             let no_reply = confirmed.contains(node);
             let message = match replication {
@@ -401,11 +395,14 @@ pub(super) fn delay_for_copies(store: &Store, index: JobIndex) -> Span32 {
         return job.delay;
     }
     // A parked job that is new has no time yet.
-    if job.state() != JobState::Active || job.requeue_at.is_never() && job.phase.is_parked() {
+    if job.phase == Phase::Ended
+        || job.stage() == Stage::Waiting
+        || job.requeue_at.is_never() && job.phase.is_parked()
+    {
         return Span32::ZERO;
     }
-    // Who is not the first to queue it waits for its delay and a retry period.
-    let beyond = if job.flags.contains(JobFlags::ANNOUNCED) { job.patience() } else { Millis(0) };
+    let is_first = matches!(job.stage(), Stage::Delayed | Stage::Prepared);
+    let beyond = if is_first { Millis(0) } else { job.patience() };
     Span32::new(Millis(job.requeue_at.since(store.rt.now).0.saturating_sub(beyond.0)))
 }
 
@@ -436,65 +433,12 @@ fn keep_after_all(store: &mut Store, index: JobIndex, waiting: Waiting) {
     }
 }
 
-/// Lets one of those who confirmed queue a job of which this node keeps no copy, after a delay. False if none of them
-/// can be told.
-pub(super) fn set_free_elsewhere(
-    store: &mut Store,
-    releases: &mut Releases,
-    index: JobIndex,
-    delay: Span32,
-    out: &mut Effects,
-) -> bool {
-    let linked =
-        store.jobs[index].replicas.confirmed().intersection(placement::candidates(store, Replication::Sync));
-    let extended = linked.intersection(store.nodes.extended());
-    let from = if extended.is_empty() { linked } else { extended };
-    let Some(node) = placement::choose(store, from, 1).iter().next() else { return false };
-    let job = &store.jobs[index];
-    let id = job.id;
-    // The word about a queued job waits for the disk, and a receiver that leaves meanwhile drops its copy.
-    if job.is_at_most_once() && (extended.is_empty() || job.phase == Phase::Queued) {
-        // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
-        if !delay.is_zero() {
-            return false;
-        }
-        let mark = out.images_mark();
-        store.image_of(index, Span32::ZERO, out);
-        let images = out.images_since(mark);
-        store.nodes.send(node, Outgoing::YourJobs { images }, out);
-    } else {
-        store.tell(node, id, Notice::Enqueue { delay }, out);
-    }
-    if store.jobs[index].is_at_most_once() {
-        releases.release(store, index, node, delay, out);
-    }
-    true
-}
-
-/// A node that was taken for a holder is none. This one, which has the job in its queue or with a worker, makes up
-/// for the copy. An at-most-once job has none.
-pub(super) fn is_no_holder(store: &mut Store, node: NodeIndex, index: JobIndex, out: &mut Effects) {
-    let job = &store.jobs[index];
-    // Without a confirmation its replica may be on the way: whoever has the job with a worker must go on telling it.
-    if job.phase == Phase::Ended || !job.replicas.confirmed().contains(node) {
-        return;
-    }
-    store.doubt(index, NodeSet::only(node));
-    // A leaving node has had the other holders confirm their replicas.
-    let is_loss = !store.nodes.without_leaving(NodeSet::only(node)).is_empty();
-    if is_loss {
-        repair::probe_holders(store, index, out);
-    }
-    let job = &store.jobs[index];
-    let live = job.replicas.confirmed().intersection(store.nodes.alive());
-    let missing = u32::from(job.replicate).saturating_sub(live.len());
-    // A job that is being created asks for another replica at its next attempt.
-    let is_wanted = job.phase != Phase::Replicating && !job.is_at_most_once();
-    if missing > 0 && is_wanted && job.expires_at.since(store.rt.now) > WORTH_COPYING {
-        // A node that is back without its jobs gets them again, so that holders which notice this together add no surplus replicas.
-        let is_back = is_loss && store.nodes.reachable().contains(node);
-        copy_to_more(store, index, missing - u32::from(is_back), out);
-        store.emit(Event::ReplicasRequested);
+/// Drops a replica of a job that lives on elsewhere. The other holders must not count on it, nor take this node for the owner.
+pub(super) fn give_up_replica(store: &mut Store, index: JobIndex, out: &mut Effects) {
+    let (id, holders) = (store.jobs[index].id, store.jobs[index].holders());
+    store.drop_record(index);
+    for node in holders.intersection(store.nodes.extended()).iter() {
+        ownership::disown(store, node, id, out);
     }
 }
 
@@ -505,12 +449,17 @@ pub(crate) fn learn_holders(store: &mut Store, index: JobIndex, nodes: &[NodeId]
         return;
     }
     match store.jobs[index].state() {
+        // A replica counts for the owner only on its holder's word.
         JobState::WaitReplication => store.add_holders(index, news),
+        JobState::Active | JobState::Queued if store.jobs[index].is_owned() => {
+            store.add_holders(index, news);
+            store.confirm_replicas(index, news.intersection(store.nodes.legacy()));
+        }
         JobState::Active | JobState::Queued => store.confirm_replicas(index, news),
         // They have not confirmed the acknowledgement.
         JobState::Acked => {
             store.add_holders(index, news.union(NodeSet::only(NodeIndex::MYSELF)));
-            ack::ask_for_ack(store, index, news, out);
+            collect::ask(store, index, news, out);
         }
     }
 }

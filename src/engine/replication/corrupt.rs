@@ -1,7 +1,7 @@
 //! A replica whose spilled body is corrupt is dropped, and the other holders are asked to replace it.
 
 use super::pending::Then;
-use super::{Replicator, ack};
+use super::{Replicator, ownership};
 use crate::engine::api::effect::{Effect, Effects};
 use crate::engine::api::reply::Refusal;
 use crate::engine::store::Store;
@@ -45,7 +45,7 @@ impl Replicator {
         };
         store.drop_record(index);
         self.not_created(store, then, Refusal::GoneBeforeReplicated, out);
-        others.iter().for_each(|node| ack::disown(store, node, id, out));
+        others.iter().for_each(|node| ownership::disown(store, node, id, out));
         if let Then::End(source, _) = then {
             // It would be handed off again with the same body.
             self.drop_corrupt(store, source, at, out);

@@ -1,7 +1,8 @@
 //! Creating a job with its replicas, and reporting the result to whoever asked for the job.
 
+use super::ends::collect;
 use super::pending::{Then, Waiting};
-use super::{Replicator, ack, copy};
+use super::{Replicator, copy};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::Replication;
@@ -48,7 +49,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         if kept_here {
-            store.start(index, out);
+            store.start(index);
             if replicate > 1 {
                 self.copy_in_background(store, index, out);
             }
@@ -68,12 +69,20 @@ impl Replicator {
     }
 
     /// A job has its copies: it exists from now on, and this node holds one of them.
-    pub(super) fn come_into_being(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+    pub(super) fn come_into_being(&mut self, store: &mut Store, index: JobIndex) {
+        // Another node has created the same job, or has taken this one over meanwhile.
+        let rival = store.jobs[index].is_contested().then(|| store.ownership_of(index));
         store.activate(index);
         if store.jobs[index].lacks_copies() {
             self.verify_copies_later(store, index);
         }
-        store.start(index, out);
+        match rival {
+            None => store.start(index),
+            Some(record) => {
+                store.doubt_ownership(index, record.stage, record.due);
+                self.watch(store, index);
+            }
+        }
     }
 
     /// A job has ended somewhere while its producer waits for its replicas. The producer hears first.
@@ -127,7 +136,7 @@ fn end_parent(store: &mut Store, parent: &JobId, why: EndReason, out: &mut Effec
         && let JobState::Active | JobState::Queued = store.jobs[index].state()
     {
         store.acknowledge(index, why);
-        ack::collect(store, index, out);
+        collect::collect(store, index, out);
     }
 }
 

@@ -1,9 +1,8 @@
 //! A node that leaves gives all that it holds to the others.
 //!
-//! Each job first gets as many copies elsewhere as its producer asked for, or as there are nodes to keep them. Then one
-//! of their holders queues what was queued here, or takes over its delay, and this node removes its record. A job that a
-//! worker has stays here until the lease ends, so that the worker can renew and acknowledge it. Its replicas are made
-//! meanwhile, in case the node is stopped earlier.
+//! Waiting jobs go to other holders at once. Each job then gets as many copies elsewhere as its producer asked for, or as there
+//! are nodes to keep them, and this node hands it over and removes its record. A job that a worker has stays here until the lease
+//! ends, so that the worker can renew and acknowledge it. Its replicas are made meanwhile, in case the node is stopped earlier.
 //!
 //! A holder of RC1 is not told that this node's copy is gone, and never makes up for it. So a job that such a node holds
 //! stays here, too, until it is over, unless others have as many copies as its producer asked for.
@@ -13,18 +12,19 @@
 
 use std::collections::VecDeque;
 
-use super::{Replicator, ack, copy, placement};
+use super::ends::collect;
+use super::ownership::transfer;
+use super::{Replicator, copy, legacy, placement};
 use crate::bus::Notice;
-use crate::bus::internal::Message;
+use crate::bus::internal::{Bid, Message};
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::request::Replication;
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::phase::Phase;
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Most jobs that are under way at a time, and most bytes of their bodies: links carry as much in a few milliseconds.
 const WINDOW_JOBS: usize = 1000;
@@ -35,7 +35,7 @@ const TICK: Millis = Millis(2);
 const PASS_PAUSE: Millis = Millis(100);
 /// How long a copy may be unconfirmed before the job is left to the next pass.
 const PATIENCE: Millis = Millis(1000);
-/// How long a leaving node waits before it gives jobs away. Two nodes that leave at the same time must know of each other
+/// How long a leaving node waits before it gives replicas away. Two nodes that leave at the same time must know of each other
 /// first, or each would give its jobs to the other.
 const NOTICE: Millis = Millis(500);
 /// A copy of an at-most-once job is set free a moment after it was made, or never.
@@ -83,6 +83,11 @@ impl Drain {
         *self = Drain { given: self.given, ..Drain::default() };
     }
 
+    /// Whether this node has been leaving for so long that no at-most-once job is about to be transferred to it.
+    pub(super) fn has_waited_for_terms(&self, now: UnixMillis) -> bool {
+        self.at.is_some() && now.since(self.starts_at) > PARKING
+    }
+
     /// How many more jobs and bytes may be sent.
     fn room(&self) -> (usize, usize) {
         let bytes: usize = self.under_way.iter().map(|job| job.bytes).sum();
@@ -100,7 +105,7 @@ impl Replicator {
     pub(super) fn begin_drain(&mut self, store: &mut Store) {
         let (now, starts_at) = (store.rt.now, store.rt.now + NOTICE);
         self.drain = Drain {
-            at: Some(starts_at),
+            at: Some(now),
             starts_at,
             scan: JobScan::START,
             begun: Some(now),
@@ -108,7 +113,7 @@ impl Replicator {
             ..Drain::default()
         };
         self.begin_outcome_transfer(store);
-        store.rt.work_by(starts_at);
+        store.rt.work_by(now);
     }
 
     /// Gives away some jobs, if it is time to.
@@ -124,7 +129,9 @@ impl Replicator {
         let mut under_way = std::mem::take(&mut self.drain.under_way);
         under_way.retain(|job| now.since(job.since) < PATIENCE && store.jobs.find(&job.job).is_some());
         self.drain.under_way = under_way;
-        self.hand_over_outcomes(store, out);
+        if now >= self.drain.starts_at {
+            self.hand_over_outcomes(store, out);
+        }
         let pause = if self.drain.scan.is_running() {
             self.drain_some(store, out);
             TICK
@@ -170,21 +177,40 @@ impl Replicator {
 
     fn drain_job(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let job = &store.jobs[index];
+        let able = job.replicas.confirmed().intersection(takers(store)).intersection(store.nodes.current());
+        if job.phase == Phase::Queued && !job.is_at_most_once() && !able.is_empty() {
+            transfer::hand_to_any(store, index, out);
+        }
+        let job = &store.jobs[index];
         match job.phase {
+            _ if store.rt.now < self.drain.starts_at => {}
             // The next pass finds it with its replicas, or ended by its successor.
             Phase::Replicating | Phase::HandingOff => {}
-            // It goes when all holders have heard of the acknowledgement. Who is away would deliver the job again.
+            // It goes when all holders have heard of its end. Who is away would deliver the job again.
             Phase::Ended => {}
-            Phase::Reserved => {
-                // No replica has come since this node began to leave.
-                if store.rt.now.since(self.drain.starts_at) > PARKING {
-                    store.drop_record(index);
+            _ if job.is_at_most_once() && !job.is_owned() => {
+                match job.owner().filter(|owner| store.nodes.alive().contains(*owner)) {
+                    Some(_) if job.is_stub() => {}
+                    _ if !job.is_stub() && !self.drain.has_waited_for_terms(store.rt.now) => {}
+                    // Its term may still be on its way. A bid is answered behind that.
+                    Some(owner) if store.nodes.current().contains(owner) => {
+                        let bid = Bid { number: 0, is_for_command: false, report: store.report_of(index) };
+                        store.outbox.bid(owner, bid);
+                    }
+                    _ => store.drop_record(index),
                 }
             }
-            // It is never delivered again, and many workers do not acknowledge such jobs.
-            Phase::Leased if job.is_at_most_once() && !takers(store).is_empty() => {
-                ack::delete_everywhere(store, index, out)
+            // It is never delivered again, and many workers do not acknowledge such jobs. But it may hold a key or a permit.
+            Phase::Leased
+                if job.is_at_most_once()
+                    && (!job.has_extras() && store.policy(job.queue).in_flight == 0
+                        || !store.nodes.legacy().is_empty()) =>
+            {
+                if !takers(store).is_empty() {
+                    collect::delete_everywhere(store, index, out)
+                }
             }
+            Phase::Leased if job.is_at_most_once() => self.copy_elsewhere(store, index, out),
             Phase::Leased if has_copies_elsewhere(store, index) => {}
             // The job could not leave before the file says so, and this node must not seem empty meanwhile.
             _ if store.disk_fails && job.is_at_most_once() => {}
@@ -236,35 +262,19 @@ impl Replicator {
     /// Enough others hold the job: one of them does what this node would have done next.
     fn hand_over(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let job = &store.jobs[index];
-        let (id, holders) = (job.id, job.holders());
-        let is_mine = !job.flags.contains(JobFlags::ANNOUNCED) && !job.requeue_at.is_never();
-        let left = Span32::new(job.requeue_at.since(store.rt.now));
-        let taken_over = match job.phase {
-            Phase::Replicating | Phase::Ended | Phase::HandingOff | Phase::Leased | Phase::Reserved => false,
-            Phase::Queued => copy::set_free_elsewhere(store, &mut self.releases, index, Span32::ZERO, out),
-            // The new holder finds it due in a moment, and looks at the pause itself.
-            Phase::Suspended => {
-                copy::set_free_elsewhere(store, &mut self.releases, index, Span32::new(Millis(1)), out)
-            }
-            // A holder that has only just got its replica knows nothing of the backoff.
-            Phase::BackingOff if job.replicate == 1 => {
-                copy::set_free_elsewhere(store, &mut self.releases, index, left, out)
-            }
-            Phase::Delayed | Phase::Prepared | Phase::AwaitingFanOut | Phase::Standby if is_mine => {
-                copy::set_free_elsewhere(store, &mut self.releases, index, left, out)
-            }
-            Phase::Delayed | Phase::Prepared | Phase::AwaitingFanOut | Phase::Standby | Phase::BackingOff => {
-                true
-            }
+        let (holders, created, is_at_most_once) = (job.holders(), job.ctime.millis(), job.is_at_most_once());
+        let is_handed_over = match job.phase {
+            _ if !job.is_owned() => job.owner() != Some(NodeIndex::MYSELF) && !is_at_most_once,
+            Phase::HandingOff => false,
+            Phase::Leased if !is_at_most_once => false,
+            _ => transfer::hand_to_any(store, index, out),
         };
-        if taken_over {
-            // Another holder may leave next, and must not take this node for one that keeps the job.
-            let told = holders.intersection(store.nodes.extended());
-            store.nodes.send_all(told, &Message::Holders { job: id, nodes: Vec::new().into() }, out);
+        if is_handed_over {
             let Given { to, youngest } = self.drain.given;
-            let youngest = youngest.max(store.jobs[index].ctime.millis());
-            self.drain.given = Given { to: to.union(holders), youngest };
-            store.drop_record(index);
+            self.drain.given = Given { to: to.union(holders), youngest: youngest.max(created) };
+            if !is_at_most_once {
+                copy::give_up_replica(store, index, out);
+            }
         }
     }
 
@@ -319,7 +329,7 @@ pub(super) fn takers(store: &Store) -> NodeSet {
 fn possible_holders(store: &Store, index: JobIndex) -> NodeSet {
     let able = takers(store);
     // See `copy_to_more`.
-    let news = if copy::old_holders(store, index).is_empty() {
+    let news = if legacy::rc1_holders(store, index).is_empty() {
         able
     } else {
         able.intersection(store.nodes.extended())

@@ -13,38 +13,26 @@
 //! on the other side of a partition, makes the same job. Fan-out and drain keep the invariant by their own messages, since
 //! they make no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
 
+use super::ends::collect;
 use super::pending::Then;
-use super::{Replicator, ack, copy, create, unreadable};
+use super::{Replicator, copy, create, unreadable};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::states::JobState;
+use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::journal::Change;
+use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
+use crate::engine::store::phase::Phase;
+use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
 /// How long no node delivers a job that another one is about to take the place of. Then somebody looks again.
 pub(crate) const HAND_OVER: Millis = Millis(30_000);
 
 impl Replicator {
-    /// Another node tells why a job ends.
-    pub(crate) fn end_reason_message(
-        &mut self,
-        store: &mut Store,
-        job: &JobId,
-        why: EndReason,
-        out: &mut Effects,
-    ) {
-        if why == EndReason::Acknowledged {
-            self.withdraw_letter(store, job, out);
-        } else {
-            store.note_end_reason(job, why);
-        }
-    }
-
     /// A worker has done a job. If it was given up meanwhile, its dead letter is withdrawn, unless somebody has that already.
     pub(super) fn withdraw_letter(&mut self, store: &mut Store, job: &JobId, out: &mut Effects) {
         if !store.jobs.has_dead_letters() {
@@ -55,10 +43,11 @@ impl Replicator {
         match letter.state() {
             JobState::WaitReplication => self.abandon(store, index, out),
             JobState::Acked => {}
-            JobState::Active | JobState::Queued if letter.flags.contains(JobFlags::DELIVERED) => {}
+            JobState::Active | JobState::Queued
+                if letter.flags.contains(JobFlags::DELIVERED) || letter.stage() == Stage::Leased => {}
             JobState::Active | JobState::Queued => {
-                store.acknowledged_elsewhere(index, false);
-                ack::collect(store, index, out);
+                store.acknowledged_elsewhere(index, None);
+                collect::collect(store, index, out);
             }
         }
     }
@@ -78,37 +67,48 @@ impl Replicator {
             // The name of the successor's queue must outlive the source, which may be the last job that refers to it.
             let queue = successor.queue;
             store.queues.retain(queue);
-            self.ack_known(store, index, why, out);
+            self.end_known(store, index, why, out);
             successor.holders = NodeSet::EMPTY;
             self.create(store, successor, Then::Nothing, out);
             return store.queues.release(queue);
         }
-        store.begin_hand_off(index, HAND_OVER, out);
+        store.begin_hand_off(index, HAND_OVER);
         self.create(store, successor, Then::End(id, why), out);
     }
 }
 
-/// These nodes are about to hear that the job is over. A holder that was away gets the successor first, on the same link, so
-/// that the holder trades one copy for the other. Returns the nodes that cannot be sent the successor yet, and must keep the job.
-#[cold]
+/// Whether a job that ends for this reason is replaced by one other job.
+pub(super) fn has_successor(why: EndReason) -> bool {
+    matches!(why, EndReason::Dead | EndReason::Moved)
+}
+
+/// These nodes are about to hear that the job is over. One that may lack the successor gets it first, on the same link. Returns
+/// whether this node holds a successor, and the nodes that cannot be sent it yet, and must keep the job.
+#[inline]
 pub(super) fn send_successor_ahead(
     store: &mut Store,
     index: JobIndex,
     nodes: NodeSet,
     out: &mut Effects,
-) -> NodeSet {
-    let mut unserved = NodeSet::EMPTY;
+) -> (bool, NodeSet) {
     let job = &store.jobs[index];
     let (id, is_repeated, nodes) = (job.id, job.flags.tries() > 0, nodes.intersection(store.nodes.linked()));
-    if nodes.is_empty() || job.is_at_most_once() || job.is_dummy() {
-        return unserved;
+    let mut found = (false, NodeSet::EMPTY);
+    if nodes.is_empty()
+        || job.is_at_most_once()
+        || job.is_dummy()
+        || !job.end_reason().is_none_or(has_successor)
+    {
+        return found;
     }
     for why in [Derivation::DeadLetter, Derivation::Move] {
-        let Some(next) = store.jobs.find(&successor_of(&id, why)) else { continue };
-        let successor = &store.jobs[next];
-        // Only the node that made the successor knows which holders have confirmed it, and only until it restarts.
-        let may_lack = is_repeated || !successor.replicas.confirmed().contains_all(nodes);
-        if may_lack && matches!(successor.state(), JobState::Active | JobState::Queued) {
+        let is_live =
+            |next: &JobIndex| matches!(store.jobs[*next].state(), JobState::Active | JobState::Queued);
+        let Some(next) = store.jobs.find(&successor_of(&id, why)).filter(is_live) else { continue };
+        found.0 = true;
+        // A legacy node does not say that it lacks the successor.
+        let is_unchecked = !nodes.intersection(store.nodes.legacy()).is_empty();
+        if is_repeated || is_unchecked || !store.jobs[next].replicas.confirmed().contains_all(nodes) {
             store.doubt(next, nodes);
             // This node may have heard of some holders of the job only after it made the successor.
             store.add_holders(next, nodes);
@@ -116,46 +116,26 @@ pub(super) fn send_successor_ahead(
                 u32::from(store.jobs[next].replicate).saturating_sub(store.jobs[next].holders().len());
             unreadable::note_source(store, next, id);
             copy::copy_to_more(store, next, missing, out);
-            unserved = nodes.without(store.takers_of(next));
+            found.1 = nodes.without(store.takers_of(next));
         }
     }
-    unserved
+    found
 }
 
-/// A holder has missed the end of a job, and so perhaps its successor too, although that lists it.
-pub(super) fn doubt_successor(store: &mut Store, index: JobIndex, node: NodeIndex) {
-    let job = &store.jobs[index];
-    if job.flags.contains(JobFlags::DONE) {
-        return;
-    }
-    let id = job.id;
-    for why in [Derivation::DeadLetter, Derivation::Move] {
-        let next = store.jobs.find(&successor_of(&id, why));
-        if let Some(next) =
-            next.filter(|next| matches!(store.jobs[*next].state(), JobState::Active | JobState::Queued))
-        {
-            store.doubt(next, NodeSet::only(node));
-        }
-    }
-}
-
-/// Another node says that the job is over. If this node has refused its successor, it keeps the job without delivering
-/// it, and returns true. The sender gets no confirmation, so it offers the successor again.
+/// Another node has replaced the job. If this node lacks the successor, it keeps the job without delivering it, and returns true.
+/// The sender gets no confirmation, so it offers the successor again.
 #[cold]
-pub(super) fn keep_until_replaced(store: &mut Store, index: JobIndex) -> bool {
+pub(super) fn keep_until_replaced(store: &mut Store, sender: NodeIndex, index: JobIndex) -> bool {
     let job = &store.jobs[index];
-    let was_refused = |why| {
-        let next = successor_of(&job.id, why);
-        store.refused_copies.contains(&next, store.rt.now) && !store.remembers(&next)
-    };
     let keeps = matches!(job.state(), JobState::Active | JobState::Queued)
         && !job.is_at_most_once()
         && !store.nodes.is_leaving()
-        && [Derivation::DeadLetter, Derivation::Move].into_iter().any(was_refused);
+        && ![Derivation::DeadLetter, Derivation::Move]
+            .into_iter()
+            .any(|why| store.remembers(&successor_of(&job.id, why)));
     if keeps {
-        store.take_out_of_queue(index);
-        store.set_due(index, Due::HeldElsewhere(HAND_OVER));
-        store.mark_changed(index, Change::Standing);
+        store.emit(Event::BecameReplica(job.id));
+        store.follow_legacy(index, Some(sender), Stage::HandingOff, store.rt.now + HAND_OVER);
     }
     keeps
 }
@@ -189,8 +169,15 @@ pub(crate) fn resume_hand_off(store: &mut Store, index: JobIndex, out: &mut Effe
     if !is_replaced(store, &store.jobs[index].id) {
         return false;
     }
-    store.begin_hand_off(index, HAND_OVER, out);
-    follow_successor(store, index, out)
+    store.begin_hand_off(index, HAND_OVER);
+    // Only the node that makes the successor knows when it has its replicas, and ends the job then.
+    let is_made_elsewhere = |why| {
+        let next = store.jobs.find(&successor_of(&store.jobs[index].id, why)).map(|next| &store.jobs[next]);
+        let maker = next.filter(|next| next.phase != Phase::Ended && next.term() == 0).and_then(Job::owner);
+        maker.is_some_and(|node| store.nodes.current().contains(node) && store.nodes.is_answering(node))
+    };
+    [Derivation::DeadLetter, Derivation::Move].into_iter().any(is_made_elsewhere)
+        || follow_successor(store, index, out)
 }
 
 /// Whether a hand-off of this job has begun, here or elsewhere. The job then must not be queued or counted as waiting.

@@ -2,10 +2,9 @@
 
 use super::Replicator;
 use super::batch_parts::BatchParts;
-use super::keepalive::Keepalives;
 use super::outcome_transfer::OutcomeTransfer;
-use super::release::Releases;
-use super::repair::RepairScan;
+use super::repair::Repairs;
+use super::resync::Resync;
 use super::sequence::Places;
 use crate::engine::api::effect::Effects;
 use crate::engine::runtime::blocked::WaitsFor;
@@ -15,7 +14,7 @@ use crate::engine::store::Store;
 use crate::engine::store::holders::NodeReferences;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::tenants::Usage;
-use crate::types::UnixMillis;
+use crate::types::{NodeIndex, UnixMillis};
 
 impl Replicator {
     pub(crate) fn replication_hears(&mut self, store: &mut Store, event: &Lifecycle, out: &mut Effects) {
@@ -24,15 +23,20 @@ impl Replicator {
             Lifecycle::NodeAnswers(node) => {
                 self.batch_parts.repeat_withdrawals(store, node, out);
                 self.body_requests.send_unsent(store, node, out);
+                self.repeat_bids(store, node, out);
                 self.link_can_be_used(store, node, out);
             }
             Lifecycle::NodeMeetsAgain(node) => self.member_meets_again(store, node),
-            Lifecycle::NodeFailed(node) => self.peer_has_failed(store, node),
+            Lifecycle::NodeFailed(node) => {
+                self.takeovers.look_now(store);
+                self.peer_has_failed(store, node);
+            }
             Lifecycle::NodeForgotten(node) => {
                 self.drain.forget_node(node);
-                self.releases.forget_node(node);
+                self.bids.forget_node(node);
+                self.numbering.reset(store);
                 self.recovery.forget_node(node);
-                self.keepalives.forget_node(store, node);
+                self.takeovers.forget_node(store, node);
                 self.peer_is_forgotten(store, node);
                 // Its row may be given to another node, so the offers begin anew.
                 if store.nodes.is_leaving() {
@@ -40,7 +44,12 @@ impl Replicator {
                 }
             }
             Lifecycle::Leaving(true) => self.begin_drain(store),
-            Lifecycle::Restored if store.nodes.is_leaving() => self.begin_drain(store),
+            Lifecycle::Restored => {
+                self.takeovers.restored(store);
+                if store.nodes.is_leaving() {
+                    self.begin_drain(store);
+                }
+            }
             Lifecycle::Leaving(false) => {
                 self.drain.stop();
                 self.outcome_transfer = OutcomeTransfer::default();
@@ -49,21 +58,31 @@ impl Replicator {
                 self.pending.clear();
                 self.batches.clear();
                 self.batch_parts = BatchParts::default();
-                self.releases = Releases::default();
-                self.repair.clear_jobs();
-                self.keepalives = Keepalives::default();
+                self.bids.clear(store);
+                self.takeovers.clear();
+                self.repairs = Repairs::default();
+                self.numbering.reset(store);
                 self.places = Places::default();
             }
-            Lifecycle::Restored
-            | Lifecycle::CatchingUp(_)
-            | Lifecycle::CoordinatorsChanged
-            | Lifecycle::PolicyChanged => {}
+            Lifecycle::CatchingUp(_) | Lifecycle::CoordinatorsChanged | Lifecycle::PolicyChanged => {}
+        }
+    }
+
+    /// STOPPING.
+    pub(crate) fn stopping_message(&mut self, store: &mut Store, sender: NodeIndex) {
+        store.nodes.stopping_message(sender, store.rt.now);
+        self.takeovers.look_now(store);
+    }
+
+    pub(crate) fn set_fast_takeover(&mut self, store: &mut Store, is_fast: bool) {
+        if std::mem::replace(&mut self.takeovers.is_fast, is_fast) != is_fast {
+            self.takeovers.scan_all(store);
         }
     }
 
     /// CLUSTER RESET has freed the rows of all other nodes.
     pub(crate) fn reset_repair(&mut self, store: &mut Store) {
-        self.repair = RepairScan::default();
+        self.resync = Resync::default();
         store.references = NodeReferences::default();
     }
 
@@ -71,23 +90,27 @@ impl Replicator {
     pub(crate) fn next_replication_work(&self, store: &Store) -> Option<UnixMillis> {
         let has_jobs = store.jobs.len() + self.outcomes_to_hand_over(store) > 0;
         let times = [
-            self.repair.next_deadline(),
+            self.resync.next_deadline(),
+            self.repairs.next_deadline(),
             store.references.next_check(),
             self.drain.next_deadline(has_jobs),
             self.places.next_deadline(),
-            self.releases.next_deadline(),
+            self.bids.next_deadline(),
+            self.takeovers.next_deadline(),
             self.batch_parts.next_deadline(),
-            self.keepalives.next_deadline(store),
+            self.numbering.next_deadline(),
         ];
         times.into_iter().flatten().min()
     }
 
     pub(crate) fn do_replication_work(&mut self, store: &mut Store, out: &mut Effects) {
-        self.keepalives.work(store, out);
-        self.continue_repair(store, out);
+        self.numbering.go_on(store, out);
+        self.time_out_bids(store, out);
+        self.continue_takeovers(store, out);
+        self.continue_resync(store, out);
+        self.continue_repairs(store, out);
         self.continue_drain(store, out);
         self.ask_for_clocks(store, out);
-        self.releases.repeat(store, out);
         self.batch_parts.expire(store);
     }
 

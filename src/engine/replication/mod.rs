@@ -1,9 +1,7 @@
-//! Replication: a job gets its replicas, its holders agree who delivers it, and its end reaches all of them.
+//! Replication: a job gets its replicas, one of its holders owns it, and its end reaches all of them.
 //!
 //! Most of the protocol needs no state beyond the job's record, and consists of functions over the store.
 
-pub(crate) mod ack;
-pub(crate) mod arbitration;
 pub(crate) mod batch;
 pub(crate) mod batch_parts;
 pub(crate) mod cancel;
@@ -11,19 +9,22 @@ pub(crate) mod copy;
 pub(crate) mod corrupt;
 pub(crate) mod create;
 pub(crate) mod drain;
+pub(crate) mod ends;
 pub(crate) mod handoff;
-pub(crate) mod keepalive;
+mod inbox;
+pub(crate) mod legacy;
 pub(crate) mod lifecycle;
 pub(crate) mod offers;
 pub(crate) mod outcome;
 pub(crate) mod outcome_transfer;
+pub(crate) mod ownership;
 pub(crate) mod pending;
 pub(crate) mod placement;
 pub(crate) mod quorum;
 pub(crate) mod recovery;
-pub(crate) mod release;
 pub(crate) mod repair;
 pub(crate) mod replica;
+mod resync;
 pub(crate) mod sequence;
 pub(crate) mod unreadable;
 
@@ -31,47 +32,33 @@ use crate::types::UnixMillis;
 use batch::Batches;
 use batch_parts::BatchParts;
 use drain::Drain;
-use keepalive::Keepalives;
+use ends::numbering::Numbering;
 use outcome_transfer::OutcomeTransfer;
+use ownership::bids::Bids;
+use ownership::takeover::Takeovers;
 use pending::Pending;
 use recovery::Recovery;
-use release::Releases;
-use repair::RepairScan;
+use repair::Repairs;
+use resync::Resync;
 use sequence::Places;
 use unreadable::BodyRequests;
 
 /// The replication work that is under way.
+#[derive(Default)]
 pub(crate) struct Replicator {
     pending: Pending,
     batches: Batches,
     batch_parts: BatchParts,
-    releases: Releases,
+    bids: Bids,
+    takeovers: Takeovers,
     places: Places,
-    repair: RepairScan,
+    repairs: Repairs,
+    resync: Resync,
     recovery: Recovery,
     body_requests: BodyRequests,
-    keepalives: Keepalives,
+    numbering: Numbering,
     drain: Drain,
     outcome_transfer: OutcomeTransfer,
     /// Until when replicas do not double as offers.
     offers_paused_until: UnixMillis,
-}
-
-impl Replicator {
-    pub(crate) fn new() -> Replicator {
-        Replicator {
-            pending: Pending::default(),
-            batches: Batches::default(),
-            batch_parts: BatchParts::default(),
-            releases: Releases::default(),
-            places: Places::default(),
-            repair: RepairScan::default(),
-            recovery: Recovery::default(),
-            body_requests: BodyRequests::default(),
-            keepalives: Keepalives::default(),
-            drain: Drain::default(),
-            outcome_transfer: OutcomeTransfer::default(),
-            offers_paused_until: UnixMillis(0),
-        }
-    }
 }

@@ -4,9 +4,8 @@ use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::outcomes::{SHORT_KEEP, TOLD_REASONS};
+use crate::engine::store::outcomes::SHORT_KEEP;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{ENDED, KEPT, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
@@ -38,14 +37,16 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
             // The sender may know no more of the job than its ID.
             store.note_key(index, &mut extras);
             store.note_queue(index, &mut extras);
-            let why = EndReason::ALL.iter().find(|why| extras.get(ENDED) == Some(why.word().as_bytes()));
+            let why = extras.get(ENDED).and_then(EndReason::of_word);
             // The record of a job that is over has no body any more.
             if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {
-                store.note_kept(index, *why, &mut extras);
+                store.note_kept(index, why, &mut extras);
             }
             store.keep_of(index).unwrap_or(left)
         }
         None if store.outcomes.is_watched(id) => left.min(SHORT_KEEP),
+        // A late acknowledgement brings its result.
+        None if store.outcomes.get(&id).is_some() => Millis(0),
         None => return,
     };
     store.keep_outcome(id, store.rt.now + keep, extras);
@@ -66,14 +67,4 @@ pub(crate) fn ask_end(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut
 pub(crate) fn ask_for_end(store: &mut Store, id: JobId, out: &mut Effects) {
     let nodes = store.nodes.members().intersection(store.nodes.those_with(TELLS_OUTCOMES));
     store.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
-}
-
-/// A shared job is about to end: tells the other holders why, if they could not know.
-pub(super) fn tell_end_reason(store: &mut Store, index: JobIndex, why: EndReason, out: &mut Effects) {
-    let job = &store.jobs[index];
-    if TOLD_REASONS.contains(&why) && job.phase != Phase::Ended {
-        let (id, holders) = (job.id, job.holders());
-        store.note_end_reason(&id, why);
-        store.send_if_supported(holders, &Message::Ended { job: id, reason: why }, out);
-    }
 }

@@ -25,7 +25,8 @@ pub(crate) fn is_quorum(store: &Store, answered: NodeSet, since: UnixMillis, ord
     }
     let is_majority = answered.intersection(members).len() + 1 >= u32::from(store.nodes.majority());
     // A node that has just started has no links yet, and must not take that for a cut.
-    let is_cut_off = silent.intersection(store.nodes.reachable()).is_empty();
+    let is_cut_off =
+        silent.intersection(store.nodes.reachable()).without(store.nodes.exited(store.rt.now)).is_empty();
     is_majority || (order == GroupOrder::Soft && is_cut_off)
 }
 

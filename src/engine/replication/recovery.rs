@@ -2,17 +2,16 @@
 //!
 //! A record that cannot be read may have been a job, or the end of one. The other nodes do not notice the loss, since this node
 //! answers again. So it sends LOSTJOBS on every link that comes up for a while. A node that is asked goes through its jobs
-//! (`repair.rs`). For each job that it believes to be held by this node it sends HOLDERS, or SETACK if the job is done. If this node
-//! lacks the job, it says so, and the other node makes a new copy, here or elsewhere. A job that this node still has costs one
+//! (`resync.rs`). For each job that it believes to be held by this node it sends STATE, or END if the job is over. If this node
+//! lacks the job, it says so, and the owner makes a new copy, here or elsewhere. A job that this node still has costs one
 //! message that was not needed.
 
 use super::Replicator;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
-use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long after a start a node asks the others. By then each of them has most likely had a link to it.
 const ASKING: Millis = Millis(10 * 60 * 1000);
@@ -65,16 +64,4 @@ impl Replicator {
         self.recovery.asked.insert(sender);
         self.peer_has_lost(store, sender);
     }
-}
-
-/// Tells nodes that have lost records that they are to hold a job. One of the other holders does.
-pub(super) fn remind(store: &mut Store, index: JobIndex, lost: NodeSet, out: &mut Effects) {
-    let job = &store.jobs[index];
-    let others = job.replicas.confirmed().intersection(store.nodes.alive()).without(lost);
-    if !others.contains(NodeIndex::MYSELF) || !store.is_first_of(others, job.id) {
-        return;
-    }
-    let nodes = job.holders().iter().map(|node| store.nodes.id(node)).collect::<Vec<NodeId>>();
-    let message = Message::Holders { job: job.id, nodes: nodes.into() };
-    store.nodes.send_all(lost.intersection(store.nodes.extended()), &message, out);
 }

@@ -1,18 +1,19 @@
 //! The receiving side of replication: whether this node keeps a copy that another one sends, and its confirmation.
 
 use super::copy::{self, Confirm};
-use super::{Replicator, ack, batch_parts, cancel, offers, release};
+use super::ends::collect;
+use super::{Replicator, batch_parts, cancel, legacy, offers};
 use crate::bus::Notice;
+use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
-use crate::engine::store::job::JobFlags;
-use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::memory::MemoryLevel;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::DEAD_LETTER;
+use crate::types::extras::{DEAD_LETTER, OWNERSHIP};
+use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
 
 impl Replicator {
@@ -28,10 +29,11 @@ impl Replicator {
         self.take_requested_body(store, &image);
         // Silence makes the other node ask somebody else.
         let name = store.queues.find(&image.queue);
-        let is_taken = takes_copies(store, &image, name) || release::is_requested(store, sender, &image);
+        let is_taken = takes_copies(store, &image, name) || is_requested(store, sender, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !store.has_file()) {
-            store.refused_copies.insert(image.id, store.rt.now);
-        } else if batch_parts::part_of(&image.extras).is_some() {
+            return;
+        }
+        if batch_parts::part_of(&image.extras).is_some() {
             self.take_part(store, sender, &image, confirm, out);
         } else {
             self.take_replica(store, sender, image, name, confirm, out);
@@ -55,20 +57,16 @@ impl Replicator {
         }
         let known = store.jobs.find(&id);
         match known {
-            Some(index) => {
-                copy::learn_holders(store, index, &image.nodes, out);
-                store.merge_failures(index, &image.extras);
-            }
+            Some(index) => self.merge_image(store, sender, index, &image, out),
             None if store.recently_removed.contains(&id, store.rt.now) => {
-                return ack::answer_for_the_gone(store, sender, id, out);
+                return collect::answer_for_the_gone(store, sender, id, out);
             }
             None => {
-                let index = keep_copy(store, image, name);
+                let others = store.rows_of(&image.nodes);
+                let index = self.keep_copy(store, sender, image, name, others);
                 self.recall_takers(store, index);
-                if !id.is_from(&store.nodes.id(sender)) {
-                    // The creator tells all holders whom it chose; one that makes copies later may not reach all.
-                    let others = store.jobs[index].holders().without(NodeSet::only(sender));
-                    copy::make_myself_known(store, index, others, out);
+                if !id.is_from(&store.nodes.id(sender)) || store.jobs[index].owner() != Some(sender) {
+                    introduce_myself(store, sender, index, out);
                 } else if is_offer {
                     offers::copy_is_offer(store, sender, index);
                 }
@@ -82,9 +80,159 @@ impl Replicator {
         if let Some(index) = known.and_then(|_| store.jobs.find(&id))
             && store.jobs[index].phase == Phase::Ended
         {
-            ack::tell_of_ack(store, sender, index, out);
+            collect::tell_of_end(store, sender, index, out);
         }
     }
+
+    /// Keeps a replica of a job that is new here, and that these other nodes hold. Without a report, its sender is its first owner.
+    #[inline]
+    pub(super) fn keep_copy(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        image: JobImage<'_>,
+        name: Option<QueueId>,
+        others: NodeSet,
+    ) -> JobIndex {
+        let report = report_in(store, &image);
+        let index = store.take_copy_of(image, name, others);
+        let is_current = report.is_some() || store.nodes.current().contains(sender);
+        store.begin_as_replica(index, Some(sender), is_current);
+        match report {
+            None => self.watch(store, index),
+            Some(report) => self.begin_with_report(store, sender, index, &report),
+        }
+        index
+    }
+
+    #[inline(never)]
+    fn begin_with_report(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        index: JobIndex,
+        report: &JobReport,
+    ) {
+        let record = &report.record;
+        if store.disowned.contains(&report.job, store.rt.now) {
+            store.contest(index);
+        }
+        if !record.version.is_implied() {
+            self.merge_report(store, sender, index, report);
+            return;
+        }
+        if record.version.owner == Version::UNKNOWN_OWNER {
+            store.follow_legacy(index, None, record.stage, record.due);
+        } else {
+            store.follow(index, record);
+        }
+        self.watch(store, index);
+    }
+
+    /// Another replica has come of a job that is here.
+    #[inline(never)]
+    fn merge_image(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        index: JobIndex,
+        image: &JobImage<'_>,
+        out: &mut Effects,
+    ) {
+        copy::learn_holders(store, index, &image.nodes, out);
+        store.merge_failures(index, &image.extras);
+        if store.jobs[index].phase == Phase::Ended || !store.nodes.current().contains(sender) {
+            return;
+        }
+        let report = report_in(store, image).unwrap_or_else(|| {
+            let mut implied = store.report_of(index);
+            implied.record.version = Version { term: 0, owner: store.nodes.id(sender), step: 0 };
+            if implied.record.stage == Stage::Dequeued {
+                implied.record.stage = Stage::Waiting;
+            }
+            implied
+        });
+        self.merge_report(store, sender, index, &report);
+    }
+
+    /// YOURJOBS: a job comes from the queue of another node, with the term that its sender has issued unless that is a legacy node.
+    pub(crate) fn import(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        image: JobImage<'_>,
+        out: &mut Effects,
+    ) {
+        let (id, name, is_legacy) =
+            (image.id, store.queues.find(&image.queue), image.extras.get(OWNERSHIP).is_none());
+        if image.expires_at <= store.rt.now {
+            return;
+        }
+        if store.is_image_purged(&image, name) {
+            return cancel::refuse_purged(store, sender, id, out);
+        }
+        let index = match store.jobs.find(&id) {
+            None if store.recently_removed.contains(&id, store.rt.now) => {
+                return collect::answer_for_the_gone(store, sender, id, out);
+            }
+            None => {
+                let others = store.rows_of(&image.nodes).union(NodeSet::only(sender));
+                let index = self.keep_copy(store, sender, image, name, others);
+                self.recall_takers(store, index);
+                index
+            }
+            Some(index) => {
+                self.merge_image(store, sender, index, &image, out);
+                let job = &store.jobs[index];
+                if job.phase == Phase::Ended {
+                    return collect::tell_of_end(store, sender, index, out);
+                }
+                if image.nacks < job.nacks && job.is_held() {
+                    // A late NACK has asked for a pause while this message waited for the sender's disk.
+                    return;
+                }
+                index
+            }
+        };
+        if (!is_legacy || self.import_from_legacy(store, sender, index, out))
+            && !store.jobs[index].is_at_most_once()
+        {
+            // Only RC1 has not noted this holder when it sent the job.
+            legacy::make_myself_known(store, index, store.jobs[index].holders(), out);
+            let others = store.jobs[index].holders().without(NodeSet::only(sender));
+            store.send_if_supported(
+                others,
+                &Message::Holders { job: id, nodes: vec![store.nodes.me()].into() },
+                out,
+            );
+        }
+    }
+}
+
+#[inline]
+fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
+    JobReport::from_bytes(image.extras.get(OWNERSHIP)?, store.rt.now).filter(|report| report.job == image.id)
+}
+
+/// The creator of a job tells all holders whom it chose. A node that makes copies later may not reach all, or be no owner.
+fn introduce_myself(store: &mut Store, sender: NodeIndex, index: JobIndex, out: &mut Effects) {
+    let job = &store.jobs[index];
+    let (id, others) = (job.id, job.holders().without(NodeSet::only(sender)));
+    let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(others);
+    legacy::make_myself_known(store, index, others, out);
+    if id.is_at_least_once() {
+        store.tell_all(owner.intersection(store.nodes.current()), id, Notice::GotJob, out);
+    }
+}
+
+/// Whether this is the replica of an at-most-once job that comes for the workers here. It is taken even if memory is short.
+fn is_requested(store: &Store, sender: NodeIndex, image: &JobImage<'_>) -> bool {
+    image.retry.is_zero()
+        && image.state == JobState::Active as u8
+        && !store.nodes.without_leaving(NodeSet::only(sender)).is_empty()
+        && !store.nodes.is_leaving()
+        && !store.disk_fails
+        && image.expires_at > store.rt.now
 }
 
 /// Whether copies of such jobs are kept here.
@@ -100,28 +248,4 @@ pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<Que
         && !store.nodes.is_leaving()
         && image.expires_at > store.rt.now
         && !(store.policy_by_name(name, &image.queue).pause.input && is_new())
-}
-
-fn keep_copy(store: &mut Store, image: JobImage<'_>, name: Option<QueueId>) -> JobIndex {
-    let others = store.rows_of(&image.nodes);
-    keep_copy_of(store, image, name, others)
-}
-
-/// Keeps a copy of a job that its creator has sent, and that these other nodes hold.
-pub(super) fn keep_copy_of(
-    store: &mut Store,
-    image: JobImage<'_>,
-    name: Option<QueueId>,
-    others: NodeSet,
-) -> JobIndex {
-    let delay = image.delay.millis();
-    let index = store.take_copy_of(image, name, others);
-    let job = &mut store.jobs[index];
-    job.flags.insert(JobFlags::ANNOUNCED);
-    if job.is_at_most_once() {
-        store.reserve(index);
-    } else {
-        store.set_due(index, Due::Copied(delay));
-    }
-    index
 }

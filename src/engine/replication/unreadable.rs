@@ -137,7 +137,12 @@ pub(crate) fn send_body(store: &mut Store, id: JobId, node: NodeIndex, reads: &B
     reads.whole(&store.jobs[index]);
     if !reads.fetch_missing(|| Purpose::Body { id, to }, out) && !reads.has_failed() {
         copy::learn_holders(store, index, &[to], out);
-        let image = store.image_of(index, copy::delay_for_copies(store, index), out);
+        let image = store.image_of(
+            index,
+            copy::delay_for_copies(store, index),
+            store.nodes.current().contains(node),
+            out,
+        );
         store.nodes.send(node, Outgoing::ReplJob { image, no_reply: true, late_holder: false }, out);
     }
 }

@@ -7,16 +7,18 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
 use crate::engine::features::bulk::purge;
 use crate::engine::features::history::read;
+use crate::engine::features::job_commands::Context;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
-use crate::engine::features::{overflow, prepared};
+use crate::engine::features::{FeatureSet, overflow, prepared};
 use crate::engine::internal::Engine;
-use crate::engine::replication::{outcome_transfer, release, unreadable};
+use crate::engine::replication::{Replicator, outcome_transfer, ownership, unreadable};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Event, Lifecycle};
+use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
-use crate::types::{NodeId, NodeIndex, ReadFailure};
+use crate::types::{JobId, NodeId, NodeIndex, ReadFailure};
 
 impl Engine {
     /// Does what a step has left to its end. Most steps leave nothing.
@@ -24,6 +26,7 @@ impl Engine {
     pub(crate) fn settle(&mut self, out: &mut Effects) {
         if !self.store.ready.is_empty()
             || !self.store.rt.events.is_empty()
+            || !self.store.outbox.is_empty()
             || self.store.jobs.groups().has_changed()
             || self.delivery.has_own_words()
             || self.searches.has_news()
@@ -37,6 +40,7 @@ impl Engine {
     fn settle_all(&mut self, out: &mut Effects) {
         loop {
             self.deliver_events(out);
+            self.store.flush_outbox(out);
             self.delivery.follow_groups(&mut self.store, out);
             let mut served = 0;
             while let Some(name) = self.store.ready.get(served).copied() {
@@ -51,6 +55,7 @@ impl Engine {
             }
             self.store.ready.clear();
             if self.store.rt.events.is_empty()
+                && self.store.outbox.is_empty()
                 && !self.store.jobs.groups().has_changed()
                 && !self.delivery.hear_myself(&mut self.store, out)
                 && !self.searches.go_on_searching(&mut self.store, &mut self.replicator, out)
@@ -71,17 +76,7 @@ impl Engine {
     fn deliver_event(&mut self, event: Event, out: &mut Effects) {
         match event {
             Event::Lifecycle(event) => self.broadcast(&event, out),
-            Event::ParkedJobDue(job) => {
-                match self.store.jobs.find(&job).map(|index| (index, self.store.jobs[index].phase)) {
-                    Some((index, Phase::Prepared)) => {
-                        prepared::check_on_prepared(&mut self.store, &mut self.replicator, index, out)
-                    }
-                    Some((index, Phase::AwaitingFanOut)) => {
-                        fan_out::fan_out(&mut self.store, &mut self.replicator, index, out)
-                    }
-                    _ => {}
-                }
-            }
+            Event::ParkedJobDue(job) => parked_job_due(&mut self.store, &mut self.replicator, &job, out),
             Event::PreparedJobResolved { job, queue, created, first } => prepared::withdraw_status_checks(
                 &mut self.store,
                 &mut self.replicator,
@@ -91,9 +86,24 @@ impl Engine {
                 out,
             ),
             Event::OutcomeRecorded(job) => self.replicator.offer_outcome(&mut self.store, job),
-            Event::ReplicasRequested => self.replicator.retry_repair_later(&mut self.store),
-            Event::ReservationWanted { job, node } => {
-                release::send_reservation(&mut self.store, job, node, out)
+            Event::RecordChanged { job, counts } => ownership::announce(&mut self.store, &job, counts, out),
+            Event::BecameReplica(job) => self.replicator.became_replica(&mut self.store, &job),
+            Event::ReplicasWanted(job) => self.replicator.repair_soon(&mut self.store, &job),
+            Event::JobArrived { queue, created, from } => {
+                self.delivery.job_arrived(&mut self.store, queue, created, from)
+            }
+            Event::Acquired(_)
+            | Event::KeyClaimed { .. }
+            | Event::SuspendForKey { .. }
+            | Event::ResumeSuspended(_) => {
+                let Engine { store, replicator, searches, features, .. } = self;
+                command_event(features, &mut Context { store, replicator, searches, out }, event)
+            }
+            Event::SuspendedForKey { key, job, result } => {
+                self.searches.suspended(&mut self.store, &mut self.replicator, (key, job), result, out)
+            }
+            Event::FanOutUnconfirmed { node, created } => {
+                self.replicator.check_fan_out(&mut self.store, node, created)
             }
             Event::ImportedIntoTopic(job) => {
                 fan_out::check_import(&mut self.store, &mut self.replicator, &job, out)
@@ -103,13 +113,6 @@ impl Engine {
                 self.searches.key_has_job(&mut self.store, &mut self.replicator, key, job, out)
             }
             Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.store, key, why, out),
-            Event::KeyClaimed { job, client, holder } => self.features.commits.key_claimed(
-                &mut self.store,
-                &mut self.replicator,
-                (job, holder),
-                client,
-                out,
-            ),
             Event::UniqueJobSettled { origin, result } => {
                 let Engine { store, replicator, searches, features, .. } = self;
                 features.unique_job_settled(store, replicator, searches, (origin, result), out)
@@ -146,8 +149,7 @@ impl Engine {
                 self.replicator.producer_gone(&mut self.store, what, out)
             }
             Some(WaitsFor::Outcomes) => self.features.end_waits.drop_wait(&mut self.store, client),
-            Some(WaitsFor::Key) => self.features.commits.forget_client(client),
-            Some(WaitsFor::Nodes) | None => {}
+            Some(WaitsFor::Key | WaitsFor::Nodes) | None => {}
         }
     }
 
@@ -200,7 +202,7 @@ impl Engine {
                 replicator.drop_corrupt_body(store, body.job(), body.at(), out);
             }
             SpillInput::ReadFailed(body) => replicator.request_body(store, body.job(), body.at(), out),
-            SpillInput::Postpone(job) => store.postpone_unread(job, out),
+            SpillInput::Postpone(job) => store.postpone_unread(job),
             SpillInput::RenewLeases(jobs) => jobs.iter().for_each(|job| store.renew_unsent(job)),
             SpillInput::Resume(fetch) => self.resume(*fetch, out),
         }
@@ -239,5 +241,25 @@ impl Engine {
                 outcome_transfer::send_outcome(store, id, node, &reads, out);
             }
         }
+    }
+}
+
+fn parked_job_due(store: &mut Store, replicator: &mut Replicator, job: &JobId, out: &mut Effects) {
+    let Some(index) = store.jobs.find(job).filter(|index| store.jobs[*index].is_owned()) else { return };
+    match store.jobs[index].phase {
+        Phase::Prepared => prepared::check_on_prepared(store, replicator, index, out),
+        Phase::AwaitingFanOut => fan_out::fan_out(store, replicator, index, out),
+        _ => {}
+    }
+}
+
+/// The events that begin or continue a command at a job's owner.
+fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) {
+    match event {
+        Event::Acquired(job) => features.commands.job_acquired(cx, job),
+        Event::KeyClaimed { job, client, holder } => features.commands.key_claimed(cx, job, holder, client),
+        Event::SuspendForKey { key, job } => features.suspend_for_key(cx, key, job),
+        Event::ResumeSuspended(job) => features.resume_suspended(cx, job),
+        _ => unreachable!("the caller has handled the others"),
     }
 }

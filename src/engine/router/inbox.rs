@@ -6,18 +6,20 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{ClientId, Via};
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::Order;
+use crate::engine::api::request::PauseState;
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::cluster::Heartbeat;
-use crate::engine::delivery::routing::transfer;
+use crate::engine::delivery::limits;
 use crate::engine::features::history::read;
+use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
-use crate::engine::features::{commits, fencing};
 use crate::engine::internal::Engine;
 use crate::engine::replication::copy::Confirm;
-use crate::engine::replication::{ack, arbitration, outcome, outcome_transfer, unreadable};
-use crate::types::{Filter, FilterError, JobId, NodeId, NodeIndex};
+use crate::engine::replication::ends::collect;
+use crate::engine::replication::{legacy, outcome, outcome_transfer, unreadable};
+use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 
 impl Engine {
     /// Takes in one message. What strangers say is ignored, but for the messages by which they become members.
@@ -64,25 +66,27 @@ impl Engine {
                     out,
                 );
             }
-            Message::HeldBack { job, pause, totals } => {
-                arbitration::held_back_message(&mut self.store, sender, job, pause, totals, out);
-            }
             Message::Notice { job, notice } => self.notice(sender, job, notice, out),
-            Message::Pause { queue, input, output } => {
-                arbitration::pause_message(&mut self.store, &queue, input, output)
+            Message::End { job, end } => {
+                if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
+                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job);
+                }
+                self.replicator.end_message(&mut self.store, sender, job, end, out)
             }
-            Message::Holders { job, nodes } => ack::holders(&mut self.store, sender, job, &nodes, out),
-            Message::Cancelled { jobs } => self.replicator.cancelled_message(&mut self.store, &jobs, out),
+            Message::Pause { queue, input, output } => {
+                self.store.pause_here(&queue, PauseState { input, output })
+            }
             Message::AskNames { .. }
             | Message::Names { .. }
             | Message::NeedJobs { .. }
-            | Message::YourJobs { .. }
-            | Message::TakeJobs { .. }
-            | Message::LackJobs { .. }
             | Message::HaveJobs { .. }
             | Message::Group { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
-            _ => self.feature_message(sender, message, out),
+            _ => {
+                if let Some(message) = self.replicator.message(&mut self.store, sender, message, out) {
+                    self.feature_message(sender, message, out)
+                }
+            }
         }
     }
 
@@ -126,24 +130,17 @@ impl Engine {
     fn notice(&mut self, sender: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
         match notice {
             Notice::GotJob => self.replicator.got_job(&mut self.store, sender, job, out),
-            Notice::Enqueue { delay } => {
-                arbitration::enqueue_message(&mut self.store, sender, job, delay, out)
-            }
-            Notice::Queued { counts, totals } => {
-                arbitration::queued_message(&mut self.store, sender, job, counts, totals, out)
-            }
-            Notice::SetAck { nodes_known, digest, done } => {
-                // A node that does not hold a job passes on any ACKJOB as done, which commits nothing.
-                let done = done && !(nodes_known == 0 && fan_out::awaits_commit(&self.store, &job));
-                if done && self.store.jobs.extras_bytes() > 0 {
-                    fan_out::replicate_fan_out(&mut self.store, &self.replicator, &job);
-                }
-                self.replicator.set_ack(&mut self.store, sender, job, nodes_known, digest, done, out);
-            }
-            Notice::WillQueue => arbitration::will_queue(&mut self.store, sender, job, out),
-            Notice::GotAck { known } => ack::got_ack(&mut self.store, sender, job, known, out),
+            Notice::GotAck { known } => collect::got_ack(&mut self.store, sender, job, known, out),
             Notice::DelJob => self.replicator.del_job_message(&mut self.store, job, out),
-            Notice::Working => arbitration::working_message(&mut self.store, sender, job, out),
+            _ => {
+                if let Notice::SetAck { nodes_known, done: true, .. } = notice
+                    && legacy::reason_of(&self.store, &job, nodes_known > 0, true)
+                        == Some(EndReason::Distributed)
+                {
+                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job);
+                }
+                self.replicator.legacy_message(&mut self.store, sender, Message::Notice { job, notice }, out);
+            }
         }
     }
 
@@ -192,9 +189,6 @@ impl Engine {
             Message::NeedMatches { queue, filter } => {
                 self.features.shipments.need_matches(&mut self.store, sender, &queue, &filter)
             }
-            Message::Commit { jobs } => {
-                commits::commit_message(&mut self.store, &mut self.replicator, &mut self.searches, &jobs, out)
-            }
             _ => self.coordination_message(sender, message, out),
         }
     }
@@ -203,33 +197,25 @@ impl Engine {
     fn coordination_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { store, replicator, delivery, searches, features } = self;
         match message {
-            Message::Failures { job, extras } => store.failures_message(job, &extras),
-            Message::Lease { job, left } => arbitration::lease_message(store, sender, job, left, out),
-            Message::LacksReplicas { job } => replicator.lacks_replicas_message(store, job, out),
+            Message::Commit { jobs } => {
+                features.commands.commit_message(&mut Context { store, replicator, searches, out }, &jobs)
+            }
             Message::NeedBody { job } => unreadable::body_requested(store, sender, job, out),
             Message::AskForgotten { node } => store.ask_forgotten_message(sender, node, out),
             Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
             }
-            Message::InTransit { job } => arbitration::in_transit_message(store, job),
-            Message::Progress { job, earlier_attempts, text } => {
-                store.progress_message(job, earlier_attempts, &text)
-            }
-            Message::Keepalive { keepalive, releases, claims } => {
-                replicator.keepalive_message(store, sender, keepalive);
-                releases.into_iter().for_each(|job| replicator.unclaim_message(store, sender, job));
-                for (job, is_queued) in claims {
-                    replicator.claim_message(store, sender, job, is_queued, out);
-                }
-            }
-            Message::Ended { job, reason } => replicator.end_reason_message(store, &job, reason, out),
             Message::Outcome { job, left, extras } => {
                 outcome_transfer::outcome_offered(store, sender, job, left, &extras, out)
             }
             Message::OutcomeStored { job, is_new } => replicator.outcome_stored(sender, job, is_new),
-            Message::Forward { job, request, command } => {
-                fencing::forward_message(store, replicator, sender, job, request, &command, out)
-            }
+            Message::Forward { job, request, command } => features.commands.forward_message(
+                &mut Context { store, replicator, searches, out },
+                sender,
+                job,
+                request,
+                &command,
+            ),
             Message::Forwarded { request, result, .. } => {
                 features.forwards.forwarded_message(store, sender, request, &result, out);
                 features.continue_chains(store, replicator, searches, out);
@@ -240,8 +226,6 @@ impl Engine {
             Message::ProbeReply { follows_policies, reached } => {
                 features.joining.probe_answered(store, sender, (follows_policies, reached), out)
             }
-            Message::Release { job, delay } => delivery.job_released(store, sender, job, delay, out),
-            Message::Released { job } => replicator.release_confirmed(sender, job),
             Message::Shipped { queue } => features.moves.shipment_ended(store, sender, &queue),
             Message::OrderIncomplete { request, cause } => features.bulk.incomplete_message(request, cause),
             Message::Withdrawn { job, others } => replicator.batch_withdrawn(store, job, &others),
@@ -249,6 +233,7 @@ impl Engine {
                 store.deletions_message(sender, (until, digest), out)
             }
             Message::PermitsExhausted { queue } => delivery.permits_exhausted(store, &queue, out),
+            Message::PermitUnused { queue } => limits::permit_unused(store, store.nodes.id(sender), &queue),
             _ => self.query_message(sender, message, out),
         }
     }
@@ -261,16 +246,11 @@ impl Engine {
             }
             Message::AskNames { prefix } => self.delivery.ask_names(&mut self.store, sender, &prefix, out),
             Message::Names { prefix, names } => {
-                self.delivery.names_message(&mut self.store, &prefix, names, out)
+                self.delivery.names_message(&mut self.store, sender, &prefix, names, out)
             }
             Message::NeedJobs { queue, count } => {
                 self.delivery.need_jobs(&mut self.store, sender, &queue, count, out)
             }
-            Message::YourJobs { jobs } => {
-                self.delivery.your_jobs(&mut self.store, &mut self.replicator, sender, jobs, out)
-            }
-            Message::TakeJobs { jobs } => self.delivery.take_jobs(&mut self.store, sender, &jobs, out),
-            Message::LackJobs { jobs } => transfer::lack_jobs(&mut self.store, sender, &jobs, out),
             Message::HaveJobs { queue } => self.delivery.have_jobs(&mut self.store, sender, &queue, out),
             Message::Group(word) => {
                 self.delivery.group_message(&mut self.store, &mut self.replicator, sender, *word, out)

@@ -15,9 +15,10 @@ use crate::engine::api::request::Request;
 use crate::engine::api::settings::EngineSettings;
 use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
+use crate::engine::features::job_commands::Context;
 use crate::engine::features::query::{dashboard, inspect, scan};
-use crate::engine::features::{FeatureSet, qconf, retry, timers, topics, worker};
-use crate::engine::replication::{Replicator, arbitration};
+use crate::engine::features::{FeatureSet, qconf, timers, topics, worker};
+use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::Runtime;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
@@ -44,7 +45,7 @@ impl Engine {
         let (rt, table_seed) = Runtime::new(settings, seed.0, now);
         let mut engine = Engine {
             store: Store::new(rt, nodes, table_seed),
-            replicator: Replicator::new(),
+            replicator: Replicator::default(),
             delivery: Delivery::default(),
             searches: Searches::default(),
             features: FeatureSet::default(),
@@ -124,12 +125,11 @@ impl Engine {
         [timer, work, self.store.next_idle_check()].into_iter().flatten().min()
     }
 
-    /// How many jobs this node knows, in any state. A leaving node also counts the outcomes and released jobs that it has yet
+    /// How many jobs this node knows, in any state. A leaving node also counts the outcomes that it has yet
     /// to hand over, and its running replays, so it can be stopped at zero.
     pub fn job_count(&self) -> usize {
         self.store.jobs.len()
             + self.replicator.outcomes_to_hand_over(&self.store)
-            + self.replicator.open_releases(&self.store)
             + self.features.replays.holding_up_drain(&self.store)
     }
 
@@ -186,9 +186,10 @@ impl Engine {
         match input {
             Input::Request { client, request } => self.request(client, request, out),
             Input::ClientGone { client } => self.client_gone(client, out),
-            Input::NotReached { jobs } => jobs.iter().for_each(|job| self.store.take_back(job, out)),
+            Input::NotReached { jobs } => jobs.iter().for_each(|job| self.store.take_back(job)),
             Input::LinkUp { link } => self.in_cluster(out, |nodes, turn| nodes.link_opened(link, turn)),
             Input::LinkDown { link } => self.in_cluster(out, |nodes, turn| nodes.link_closed(link, turn)),
+            Input::LinkRefused { link } => self.in_cluster(out, |nodes, turn| nodes.link_refused(link, turn)),
             Input::Message { via, header, message } => self.message(via, header, message, out),
             Input::Notices { .. } => unreachable!("a step sees to them itself"),
             Input::Spill(input) => self.spill_input(input, out),
@@ -201,7 +202,10 @@ impl Engine {
                     self.features.joining.was_alone(&mut self.store);
                 }
             }
-            Input::Control(Control::Shutdown) => arbitration::announce_leases(&mut self.store, out),
+            Input::Control(Control::Shutdown) => ownership::announce_stop(&mut self.store, out),
+            Input::Control(Control::FastTakeover(is_fast)) => {
+                self.replicator.set_fast_takeover(&mut self.store, is_fast)
+            }
             Input::Control(Control::Settings(settings)) => {
                 self.store.rt.settings = settings;
                 self.store.relieve_memory();
@@ -213,7 +217,7 @@ impl Engine {
             Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.store, out),
             Input::Control(Control::DiskFailing(fails)) => {
                 self.store.disk_fails = fails;
-                self.features.resumption.look_for_suspended_jobs(&mut self.store, out);
+                self.features.resumption.look_for_suspended_jobs(&mut self.store);
             }
             Input::Control(Control::WallClock { ahead }) => self.store.journal.set_wall_clock(ahead),
         }
@@ -232,21 +236,18 @@ impl Engine {
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),
-            Request::Enqueue { ids } => {
+            Request::Enqueue { .. }
+            | Request::Nack { .. }
+            | Request::Fenced(..)
+            | Request::Working { .. } => {
                 let Engine { store, replicator, searches, features, .. } = self;
-                return features.commits.enqueue(store, replicator, searches, client, ids, out);
-            }
-            Request::Nack { ids, failure, attempt } => {
-                retry::nack_jobs(&mut self.store, &mut self.replicator, ids, failure, attempt, out)
-            }
-            Request::Fenced(request, progress, attempt) => {
-                let (forwards, more) = (&mut self.features.forwards, (progress.as_deref(), attempt));
-                return forwards.fenced(&mut self.store, &mut self.replicator, client, &request, more, out);
+                return features.job_command(
+                    &mut Context { store, replicator, searches, out },
+                    client,
+                    request,
+                );
             }
             Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.store, ids),
-            Request::Working { id, lease, progress } => {
-                worker::working(&mut self.store, id, lease, progress.as_deref(), out)
-            }
             Request::GetByPattern(request) => {
                 return self.delivery.get_by_pattern(&mut self.store, client, &request, out);
             }

@@ -3,10 +3,11 @@
 //! The router delivers them in order before the step writes its log records. Plain ADDJOB, GETJOB and ACKJOB emit none.
 
 use super::handles::QueueId;
+use crate::bus::Counts;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::OnceAdded;
-use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Something that one owner above has to act on.
 #[derive(Debug)]
@@ -21,18 +22,32 @@ pub(crate) enum Event {
     OutcomeRecorded(JobId),
     /// Another node has told of a binding, which jobs of this node may have missed.
     BindingLearned,
-    /// A holder has lost its replica of a job, and was sent another.
-    ReplicasRequested,
+    /// The owner has changed a job, and the other holders are to be told.
+    RecordChanged { job: JobId, counts: Counts },
+    /// This node holds a job that it does not own, or no longer, and has to watch its owner.
+    BecameReplica(JobId),
+    /// A job may have too few replicas.
+    ReplicasWanted(JobId),
+    /// A job that a command waits for is this node's now, or is over.
+    Acquired(JobId),
+    /// A job that was created then has come from the queue of another node.
+    JobArrived { queue: QueueId, created: UnixMillis, from: NodeIndex },
     /// A job has come from another node into a queue that is a topic.
     ImportedIntoTopic(JobId),
-    /// An at-most-once job is to go to the queue of this node.
-    ReservationWanted { job: JobId, node: NodeIndex },
     /// The job for a key has its replicas.
     KeyedJobCreated { key: KeyMark, job: JobId },
     /// The job for a key cannot be created.
     KeyedJobRefused { key: KeyMark, why: Refusal },
     /// The nodes were asked about the key of a prepared job that a client commits. `holder` has the key, and keeps it.
     KeyClaimed { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
+    /// The job with a key is to be replaced: its owner is to suspend it.
+    SuspendForKey { key: KeyMark, job: JobId },
+    /// The owner has answered that, or nobody has.
+    SuspendedForKey { key: KeyMark, job: JobId, result: Suspension },
+    /// A job that was suspended in its queue is not replaced after all.
+    ResumeSuspended(JobId),
+    /// A holder may have made no replicas when a job that was created then fanned out.
+    FanOutUnconfirmed { node: NodeIndex, created: Ctime },
     /// A request for a unique job is settled, and a feature waits for that.
     UniqueJobSettled { origin: OnceAdded, result: Result<JobId, Refusal> },
     /// The coordinator of this queue has learned of a job from its replica.
@@ -49,6 +64,17 @@ pub(crate) enum Event {
     PurgedJobSkipped(JobId),
     /// Another node has changed this schedule.
     ScheduleChanged(Box<[u8]>),
+}
+
+/// What has become of a job that is to be replaced. The numbers travel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Suspension {
+    /// A worker has it, so it stays.
+    Running = 0,
+    /// It was not queued, and will not be for a moment; or no owner has answered.
+    Held = 1,
+    /// It was taken out of its queue.
+    Dequeued = 2,
 }
 
 /// What concerns every owner. Each matches on it without a wildcard, so a new one forces a decision in each.

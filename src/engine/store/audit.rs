@@ -15,7 +15,6 @@ impl Store {
         self.outcomes.audit()?;
         self.wheel.audit(&self.jobs)?;
         self.nodes.audit()?;
-        self.audit_claims()?;
         self.audit_segments()?;
         self.audit_tenants()?;
         let mut jobs_of: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
@@ -55,16 +54,19 @@ impl Store {
 
     fn audit_job(&self, index: JobIndex) -> Result<(), String> {
         let job = &self.jobs[index];
-        let must_wake = if self.may_be_dormant(index) { job.expires_at } else { next_awake(job) };
+        let must_wake = next_awake(job);
         // What should have been done already is done at once.
         if job.awake_at > must_wake.max(self.rt.now) {
             return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at));
         }
-        if let Some(node) = job.replicas.named().iter().find(|node| !self.nodes.has_row(*node)) {
+        if let Some(node) = job.named_nodes().iter().find(|node| !self.nodes.has_row(*node)) {
             return Err(format!("job {} names {node:?}, whose row is free", job.id));
         }
         let waits = job.phase == Phase::Replicating;
-
+        let is_at_rest = matches!(job.phase, Phase::Standby | Phase::Ended) || job.phase.is_parked();
+        if !job.is_owned() && !is_at_rest && !waits {
+            return Err(format!("job {} is {:?} at a node that does not own it", job.id, job.phase));
+        }
         let keeps_nothing = !job.holders().contains(NodeIndex::MYSELF) && !waits && !job.is_dummy();
         if keeps_nothing {
             return Err(format!("job {} is held here, but not by its own list", job.id));

@@ -9,7 +9,10 @@ use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::PlaceName;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
-use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+
+/// A node that leaves a ping unanswered for so long is sent no jobs for its workers.
+const LATE: Millis = Millis(1500);
 
 /// The other nodes that could be reached until some time.
 #[derive(Clone, Copy, Debug)]
@@ -42,13 +45,15 @@ impl Coordinators {
         self.able.0.union(NodeSet::only(NodeIndex::MYSELF))
     }
 
-    /// Whether a node, which may be this one, is reachable and does not leave.
-    pub(crate) fn takes_part(&self, nodes: &Cluster, node: &NodeId) -> bool {
+    /// Whether a node, which may be this one, is reachable, answers its pings and does not leave.
+    pub(crate) fn takes_part(&self, nodes: &Cluster, node: &NodeId, now: UnixMillis) -> bool {
         let (others, myself) = self.able;
         if *node == nodes.me() {
             myself
         } else {
-            nodes.find_member(node).is_some_and(|node| others.contains(node))
+            nodes
+                .find_member(node)
+                .is_some_and(|node| others.contains(node) && nodes.silent_since(node, LATE, now).is_none())
         }
     }
 

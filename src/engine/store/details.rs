@@ -8,8 +8,9 @@ use super::queue::Queue;
 use crate::engine::api::body::JobBody;
 use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::api::request::states::JobState;
-use crate::engine::runtime::handles::QueueId;
-use crate::types::{ArgList, Ctime, JobId, NodeId, NodeSet, UnixMillis};
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::types::extras::FIRST_DELAY;
+use crate::types::{ArgList, Ctime, JobId, Millis, NodeId, NodeSet, UnixMillis};
 
 impl Store {
     /// The queue name of a job, which is absent only in the record of an unknown job's acknowledgement.
@@ -73,9 +74,19 @@ impl Store {
         }
     }
 
-    /// When the first job of a queue was created.
+    /// Since when the job of a queue waits that has waited longest. A delay is no waiting.
     pub(crate) fn oldest_in(&self, queue: &Queue) -> Option<UnixMillis> {
-        queue.oldest(&self.jobs).map(|index| self.jobs[index].ctime.millis())
+        /// Jobs stand in the order of their creation, so one that was delayed may hide older ones.
+        const MOST_EXAMINED: usize = 100;
+        let due = |index: JobIndex| self.jobs[index].ctime.millis() + self.first_delay(index);
+        let first = queue.oldest(&self.jobs)?;
+        let most = if self.first_delay(first) == Millis(0) { 1 } else { MOST_EXAMINED };
+        queue.oldest_while(&self.jobs, most, |_| true).into_iter().chain([first]).map(due).min()
+    }
+
+    /// The delay as the producer gave it. A replica that was made later has only the rest in its own field.
+    pub(crate) fn first_delay(&self, index: JobIndex) -> Millis {
+        self.jobs.extras_at(index).number(FIRST_DELAY).map_or(self.jobs[index].delay.millis(), Millis)
     }
 }
 

@@ -9,11 +9,9 @@
 use super::Store;
 use super::journal::Change;
 use super::phase::Phase;
-use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
 use crate::engine::runtime::handles::JobIndex;
+use crate::types::Extras;
 use crate::types::extras::{self, DELIVERIES, LAST_ERROR, TIMEOUTS, Tag};
-use crate::types::{Extras, JobId};
 
 impl Store {
     /// How often the job was delivered in vain, as far as this node knows.
@@ -31,61 +29,53 @@ impl Store {
     }
 
     /// The job has failed under a delivery limit: its deliveries are counted from now on.
-    pub(crate) fn begin_counting_deliveries(&mut self, index: JobIndex, so_far: u32, out: &mut Effects) {
+    pub(crate) fn begin_counting_deliveries(&mut self, index: JobIndex, so_far: u32) {
         if self.jobs.extras(&self.jobs[index]).get(DELIVERIES).is_none() {
-            self.record_failure(index, DELIVERIES, &u64::from(so_far).to_le_bytes(), out);
+            self.record_failure(index, DELIVERIES, &u64::from(so_far).to_le_bytes());
         }
     }
 
-    /// A worker gets a job that has extras.
+    /// A worker gets a job that has extras. True if its deliveries are counted.
     #[inline(never)]
-    pub(super) fn count_delivery(&mut self, index: JobIndex, out: &mut Effects) {
-        if let Some(before) = self.jobs.extras_at(index).number(DELIVERIES) {
-            self.record_failure(index, DELIVERIES, &before.saturating_add(1).to_le_bytes(), out);
-        }
+    pub(super) fn count_delivery(&mut self, index: JobIndex) -> bool {
+        let before = self.jobs.extras_at(index).number(DELIVERIES);
+        before
+            .inspect(|before| self.record_failure(index, DELIVERIES, &before.saturating_add(1).to_le_bytes()))
+            .is_some()
     }
 
     /// The job has not reached its worker after all.
-    pub(super) fn uncount_delivery(&mut self, index: JobIndex, out: &mut Effects) {
+    pub(super) fn uncount_delivery(&mut self, index: JobIndex) {
         if let Some(counted) = self.jobs.extras(&self.jobs[index]).number(DELIVERIES) {
-            self.record_failure(index, DELIVERIES, &counted.saturating_sub(1).to_le_bytes(), out);
+            self.record_failure(index, DELIVERIES, &counted.saturating_sub(1).to_le_bytes());
         }
     }
 
     /// The lease of a worker of this node has run out.
-    pub(crate) fn record_timeout(&mut self, index: JobIndex, out: &mut Effects) {
+    pub(crate) fn record_timeout(&mut self, index: JobIndex) {
         let timeouts = self.jobs.extras(&self.jobs[index]).number(TIMEOUTS).unwrap_or(0).saturating_add(1);
-        self.record_failure(index, TIMEOUTS, &timeouts.to_le_bytes(), out);
+        self.record_failure(index, TIMEOUTS, &timeouts.to_le_bytes());
     }
 
     /// A worker says why it could not do the job.
-    pub(crate) fn record_error(&mut self, index: JobIndex, error: &[u8], out: &mut Effects) {
+    pub(crate) fn record_error(&mut self, index: JobIndex, error: &[u8]) {
         if !self.exceeds_hard_limit() {
-            self.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)], out);
+            self.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)]);
         }
     }
 
-    fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8], out: &mut Effects) {
+    fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
         self.jobs.set_extra(index, tag, value);
         self.mark_changed(index, Change::New);
-        let job = &self.jobs[index];
-        self.send_if_supported(
-            job.holders(),
-            &Message::Failures { job: job.id, extras: Extras::NONE.with(tag, value) },
-            out,
-        );
     }
 
-    /// Another holder reports a failed delivery.
-    pub(crate) fn failures_message(&mut self, id: JobId, told: &Extras<'_>) {
-        let Some(index) = self.jobs.find(&id).filter(|index| self.jobs[*index].phase != Phase::Ended) else {
-            return;
-        };
-        if let Some(error) = told.get(LAST_ERROR).filter(|error| error.len() <= extras::MAX_ERROR_BYTES)
-            && !self.exceeds_hard_limit()
-        {
-            self.jobs.set_extra(index, LAST_ERROR, error);
-            self.mark_changed(index, Change::New);
+    /// Takes over what the owner has recorded.
+    pub(crate) fn adopt_failures(&mut self, index: JobIndex, told: &Extras<'_>) {
+        for (tag, value) in told.iter().filter(|(tag, _)| [DELIVERIES, LAST_ERROR].contains(tag)) {
+            let fits = value.len() <= extras::MAX_ERROR_BYTES && !self.exceeds_hard_limit();
+            if fits && self.jobs.extras_at(index).get(tag) != Some(value) {
+                self.record_failure(index, tag, value);
+            }
         }
         self.merge_failures(index, told);
     }

@@ -130,15 +130,29 @@ impl Store {
         self.is_first_of(self.nodes.without_leaving(job.holders().intersection(others)), job.id)
     }
 
-    /// Whether a job that all holders see end, since it expires or is purged, was given up by it, and this node counts it:
-    /// the one that wins the comparison does. A job that may be delivered once, and was, has had all that it could get.
+    /// Whether this node counts an end that all holders see, such as an expiry: the owner does, or else the holder that wins the
+    /// comparison. A job that may be delivered once, and was, has had all that it could get.
     pub(crate) fn is_counted_here(&self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
-        let done = job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED);
-        let lacking = match job.phase {
-            Phase::Ended => NodeSet::EMPTY,
-            _ => job.holders().without(job.replicas.confirmed()),
-        };
-        !done && (!job.is_shared() || self.acts_for_holders(job, self.nodes.alive().without(lacking)))
+        if job.is_at_most_once() {
+            return job.is_owned() && !job.flags.contains(JobFlags::DELIVERED);
+        }
+        let (now, legacy) = (self.rt.now, job.holders().intersection(self.nodes.legacy()));
+        match job.owner() {
+            // Legacy nodes go by the comparison alone.
+            Some(NodeIndex::MYSELF) if legacy.is_empty() => true,
+            Some(owner)
+                if legacy.is_empty() && job.has_announcing_owner() && !self.nodes.is_gone(owner, now) =>
+            {
+                false
+            }
+            _ => {
+                let lacking = match job.phase {
+                    Phase::Ended => NodeSet::EMPTY,
+                    _ => job.holders().without(job.replicas.confirmed()),
+                };
+                self.acts_for_holders(job, self.nodes.alive().without(lacking))
+            }
+        }
     }
 }

@@ -5,11 +5,13 @@
 //! each of those keeps one field here: its own `Links`, `awake_at` and `ticket`.
 
 use super::heap::block_bytes;
+use super::lifecycle::ownership::OwnerFields;
 use super::phase::Phase;
 use super::replica_set::ReplicaSet;
 use crate::engine::api::body::JobBody;
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::QueueId;
+use crate::types::ownership::Stage;
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// The shortest time that a holder waits which is not the one to act. RC1 knows no shorter RETRY, and a safety net that is
@@ -57,24 +59,16 @@ pub(crate) struct Job {
     pub(crate) nacks: u16,
     /// How often it was queued again without a NACK, as far as this node knows.
     pub(crate) additional_deliveries: u16,
+    /// Who may deliver it.
+    pub(super) ownership: OwnerFields,
 }
 
-// A million jobs are 120 MB of records. Whoever adds a field: will a side table do? Then fix the table in
+// A million jobs are 128 MB of records. Whoever adds a field: will a side table do? Then fix the table in
 // docs/internals/storage.md, "Job store".
-const _: () = assert!(size_of::<Job>() == 120);
-const _: () = assert!(size_of::<Option<Job>>() == 120);
+const _: () = assert!(size_of::<Job>() == 128);
+const _: () = assert!(size_of::<Option<Job>>() == 128);
 
 impl Job {
-    /// Whether an image of this job would tell another node nothing new: that node has a copy, and the job has got no further
-    /// holders. An at-most-once job always travels whole, since its sender forgets it. So does a job whose time has run
-    /// out before: the other node may have lost its copy, and have no link to say so.
-    pub(super) fn is_known_in_full_at(&self, node: NodeIndex) -> bool {
-        self.replicas.confirmed().contains(node)
-            && self.holders().len() <= u32::from(self.replicate)
-            && !self.is_at_most_once()
-            && self.additional_deliveries == 0
-    }
-
     /// The ticket of a job that waits in no queue.
     pub(crate) const NO_TICKET: u32 = 0;
 
@@ -98,6 +92,7 @@ impl Job {
             additional_deliveries: 0,
             phase: Phase::Standby,
             flags: JobFlags::NONE,
+            ownership: OwnerFields::FIRST,
         }
     }
 
@@ -139,6 +134,11 @@ impl Job {
         self.phase == Phase::Leased && !self.is_at_most_once() && self.requeue_at > now
     }
 
+    /// Whether the job is kept from its queue on purpose, here or at its owner.
+    pub(crate) fn is_held(&self) -> bool {
+        self.phase != Phase::Ended && matches!(self.stage(), Stage::BackingOff | Stage::HandingOff)
+    }
+
     /// Whether a worker has the job through this node. The queue table counts these jobs.
     pub(crate) fn is_in_flight(&self) -> bool {
         self.phase == Phase::Leased
@@ -161,7 +161,14 @@ impl Job {
         if self.phase != Phase::Leased && !self.is_at_most_once() {
             flags.remove(JobFlags::DELIVERED);
         }
-        flags.0 as u8 | if self.phase.is_held() { JobFlags::HELD_IN_FILES } else { 0 }
+        let role = match self.is_owned() {
+            true if self.is_shared() => JobFlags::OWNED_IN_FILES,
+            false if self.has_announcing_owner() => JobFlags::FOLLOWS_IN_FILES,
+            _ => 0,
+        };
+        flags.0 as u8 & !JobFlags::IN_FILES
+            | role
+            | if self.phase.is_held() { JobFlags::HELD_IN_FILES } else { 0 }
     }
 
     /// Whether the job waits for copies that must be on disks.
@@ -222,27 +229,35 @@ pub(crate) struct JobFlags(u16);
 impl JobFlags {
     /// No flag.
     pub(crate) const NONE: JobFlags = JobFlags(0);
-    /// Broadcast QUEUED when this node next queues the job.
+    /// The job has been queued before, here or elsewhere, so its next queueing counts as a further attempt.
     pub(crate) const ANNOUNCED: JobFlags = JobFlags(1);
-    /// Broadcast WILLQUEUE before this node next queues the job.
-    pub(crate) const WARNS: JobFlags = JobFlags(2);
     /// This node delivered the job at least once. Never sent.
     pub(crate) const DELIVERED: JobFlags = JobFlags(4);
     /// Nobody waits for the job at the node that adds it. The copy that the coordinator of its queue gets says so.
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
 
-    /// Of an ended job: a worker has done it, it was not given up.
+    /// Of an ended job: legacy nodes are told that a worker has done it, or that it was fanned out.
     pub(crate) const DONE: JobFlags = JobFlags(1 << 8);
-    /// This node has just sent the job to the queue of another node, which may not have it yet.
+    /// An at-most-once job is on its way to another node, which has yet to confirm its replica or its term.
     pub(crate) const HANDED_ON: JobFlags = JobFlags(1 << 9);
     /// Of a job that waits for its copies: they must be on disks (ADDJOB … SYNC).
     pub(crate) const ON_DISK: JobFlags = JobFlags(1 << 10);
 
+    /// Of an ended job: its holders confirm and forget it together with others. Shares the bit of `ON_DISK`.
+    pub(crate) const NUMBERED: JobFlags = JobFlags::ON_DISK;
+
     /// There is a row for the job in the side table of extras, which alone sets this.
     pub(crate) const EXTRAS: JobFlags = JobFlags(1 << 11);
 
+    /// In a message, a legacy node is to send WILLQUEUE before it queues the job again.
+    pub(crate) const WARNS_ON_WIRE: u8 = 2;
     /// In a file, the job is in a phase that [is held](Phase::is_held). RC1 has no meaning for the bit.
     pub(crate) const HELD_IN_FILES: u8 = 1 << 6;
+    /// In a file, this node owns the job, and others hold it too.
+    pub(crate) const OWNED_IN_FILES: u8 = 1 << 4;
+    /// In a file, the job is a replica whose owner announces its leases.
+    pub(crate) const FOLLOWS_IN_FILES: u8 = 1 << 5;
+    const IN_FILES: u8 = JobFlags::HELD_IN_FILES | JobFlags::OWNED_IN_FILES | JobFlags::FOLLOWS_IN_FILES;
 
     const TRIES_SHIFT: u32 = 12;
     /// The most that [`JobFlags::tries`] counts to.
@@ -250,12 +265,13 @@ impl JobFlags {
 
     /// What came in a message.
     pub(super) fn from_wire(bits: u8) -> JobFlags {
-        JobFlags(u16::from(bits))
+        JobFlags(u16::from(bits & !JobFlags::WARNS_ON_WIRE))
     }
 
     /// Takes over what a record of a file says.
     pub(crate) fn restore(&mut self, bits: u8) {
-        self.0 = self.0 & JobFlags::EXTRAS.0 | u16::from(bits & !JobFlags::HELD_IN_FILES);
+        self.0 =
+            self.0 & (JobFlags::EXTRAS.0 | JobFlags::HANDED_ON.0) | u16::from(bits & !JobFlags::IN_FILES);
     }
 
     /// What goes into a message: never that this node delivered the job.
@@ -304,13 +320,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_hundred_byte_job_counts_less_than_250_bytes() {
+    fn a_hundred_byte_job_counts_252_bytes() {
         let mut job = sample(1, 1);
-        assert_eq!(job.heap_bytes(), 132, "an empty body has no block");
+        assert_eq!(job.heap_bytes(), 140, "an empty body has no block");
         job.body = JobBody::copied(&[0; 100]);
-        assert_eq!(job.heap_bytes(), 132 + 112);
+        assert_eq!(job.heap_bytes(), 140 + 112);
         job.body = JobBody::copied(&[0; 3000]);
-        assert_eq!(job.heap_bytes(), 132, "a long body is counted once for all jobs that share it");
+        assert_eq!(job.heap_bytes(), 140, "a long body is counted once for all jobs that share it");
     }
 
     #[test]

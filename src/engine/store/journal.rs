@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use super::Store;
 use super::job::Job;
 use super::phase::Phase;
-use crate::aof::{Acked, JobRecord, Record, Standing};
+use crate::aof::{Acked, Entry, JobRecord, Record, Standing};
 use crate::engine::api::effect::{Appended, Effects, Hold};
 use crate::engine::api::input::Persistence;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
@@ -51,7 +51,9 @@ impl Journal {
 pub(crate) enum Change {
     /// Where it is in its life.
     Standing,
-    /// Who may hold it.
+    /// That, and who owns it.
+    Owner,
+    /// Those, and who may hold it.
     Holders,
     /// It is new to the file.
     New,
@@ -190,7 +192,10 @@ impl Store {
                 let requeue_at = self.journal.wall_time(job.requeue_at);
                 log.add(&Record::Standing(Standing { requeue_at, ..standing_of(job) }), hold);
             } else {
-                self.with_record(job, &mut nodes, |record| log.add(record, Hold::Policy));
+                self.with_record(job, &mut nodes, |record| log.add(&record, Hold::Policy));
+            }
+            if (change != Change::Standing || !known) && (job.is_shared() || job.is_dummy()) {
+                self.owner_record(job, known).iter().for_each(|record| log.add_owner(record, Hold::No));
             }
         }
         self.journal.log = log;
@@ -198,14 +203,14 @@ impl Store {
     }
 
     /// Shows the complete record of a job.
-    fn with_record<T>(&self, job: &Job, nodes: &mut Vec<NodeId>, show: impl FnOnce(&Record<'_>) -> T) -> T {
+    fn with_record<T>(&self, job: &Job, nodes: &mut Vec<NodeId>, show: impl FnOnce(Record<'_>) -> T) -> T {
         nodes.clear();
         nodes.extend(self.ids_of(job.holders()));
         if job.phase == Phase::Ended {
             let holders = nodes.len();
             nodes.extend(self.ids_of(job.replicas.acknowledged()));
             let (holders, confirmed) = nodes.split_at(holders);
-            return show(&Record::Acked(Acked {
+            return show(Record::Acked(Acked {
                 id: job.id,
                 expires_at: self.journal.wall_time(job.expires_at),
                 holders: Cow::Borrowed(holders),
@@ -233,7 +238,7 @@ impl Store {
             nodes: Cow::Borrowed(&nodes[..]),
             extras,
         };
-        show(&Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at) }))
+        show(Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at) }))
     }
 
     /// The identities of a set of nodes.
@@ -243,10 +248,10 @@ impl Store {
 
     /// Shows a record for each job and each outcome, in pieces: one call looks at about `slots` slots, and returns where the next
     /// call goes on. A call also stops after 256 KiB of bodies.
-    pub(crate) fn walk(&self, walk: Walk, slots: usize, mut show: impl FnMut(&Record<'_>)) -> Walk {
+    pub(crate) fn walk(&self, walk: Walk, slots: usize, mut show: impl FnMut(&Entry<'_>)) -> Walk {
         match walk {
             Walk::Start => {
-                show(&Record::Slots { key: self.jobs.key() });
+                show(&Entry::Record(Record::Slots { key: self.jobs.key() }));
                 // Later slots hold only jobs that the log has. Following a growing backlog would write each of them twice.
                 let end = u32::try_from(self.jobs.slot_count()).unwrap_or(0);
                 self.walk(Walk::Jobs(u64::from(end) << 32), slots, show)
@@ -255,7 +260,12 @@ impl Store {
                 let (mut nodes, mut shown, end) = (Vec::new(), 0, cursor >> 32);
                 let next = self.jobs.scan(u64::from(cursor as u32), slots, |_, job| {
                     if job.phase != Phase::Replicating {
-                        self.with_record(job, &mut nodes, &mut show);
+                        self.with_record(job, &mut nodes, |record| show(&Entry::Record(record)));
+                        if job.is_shared() || job.is_dummy() {
+                            self.owner_record(job, false)
+                                .into_iter()
+                                .for_each(|owner| show(&Entry::Owner(owner)));
+                        }
                         shown +=
                             job.body.bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len();
                     }
@@ -275,7 +285,11 @@ impl Store {
                         break;
                     }
                     shown += outcome.extras.bytes().len();
-                    show(&Record::Trace { id, until: outcome.until, extras: outcome.extras.borrowed() });
+                    show(&Entry::Record(Record::Trace {
+                        id,
+                        until: outcome.until,
+                        extras: outcome.extras.borrowed(),
+                    }));
                 }
                 next
             }

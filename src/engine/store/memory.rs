@@ -196,7 +196,7 @@ impl Store {
 
     #[inline]
     fn tombstone_bytes(&self) -> usize {
-        let all = [&self.recently_removed, &self.cancelled, &self.refused_copies, &self.end_reasons];
+        let all = [&self.recently_removed, &self.cancelled, &self.disowned];
         unchecked_sum(all.map(|ids| ids.bytes()))
     }
 
@@ -277,9 +277,7 @@ impl Store {
     /// Frees the tombstones that nobody is told of any more.
     fn release_old_tombstones(&mut self) {
         let now = self.rt.now;
-        for ids in
-            [&mut self.recently_removed, &mut self.cancelled, &mut self.refused_copies, &mut self.end_reasons]
-        {
+        for ids in [&mut self.recently_removed, &mut self.cancelled, &mut self.disowned] {
             ids.release_expired(now);
         }
     }
@@ -300,7 +298,7 @@ impl Store {
             if let Some(job) = self.jobs.get(index).filter(|job| may_be_evicted(job)) {
                 if job.phase == Phase::Ended {
                     // For a minute or two its other holders are still told.
-                    self.recently_removed.insert(job.id, self.rt.now);
+                    self.recently_removed.insert_with(job.id, job.end_reason(), self.rt.now);
                 }
                 self.end(index, EndReason::Evicted);
             }

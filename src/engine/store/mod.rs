@@ -4,7 +4,6 @@
 //! below it, so that the layers above take one argument for all three.
 
 pub(crate) mod audit;
-pub(crate) mod claims;
 pub(crate) mod coordinators;
 mod creation_clock;
 pub(crate) mod derived;
@@ -46,7 +45,6 @@ use crate::engine::runtime::Runtime;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
 use crate::types::{Ended, UnixMillis};
-use claims::Claims;
 use coordinators::Coordinators;
 use creation_clock::CreationClock;
 use holders::NodeReferences;
@@ -55,6 +53,7 @@ use job_table::JobTable;
 use journal::Journal;
 use lifecycle::losses::Losses;
 use memory::Memory;
+use outbox::Outbox;
 use outcomes::Outcomes;
 use phase::Phase;
 use policy::Storing;
@@ -81,9 +80,9 @@ pub(crate) struct Store {
     pub(crate) recently_removed: RecentlyRemoved,
     /// Jobs that an operator has ended while workers may have had them.
     pub(crate) cancelled: RecentlyRemoved,
-    /// Jobs of which this node has recently refused a copy.
-    pub(crate) refused_copies: RecentlyRemoved,
-    pub(crate) claims: Claims,
+    /// Jobs that are not over, and of which this node has recently given up a replica or denied having one.
+    pub(crate) disowned: RecentlyRemoved,
+    pub(crate) outbox: Outbox,
     pub(crate) coordinators: Coordinators,
     pub(crate) references: NodeReferences,
     pub(crate) group_clock: LogicalClock,
@@ -95,8 +94,6 @@ pub(crate) struct Store {
     pub(crate) storing_policies: Storing,
     pub(crate) users: UserRows,
     collection: policy::deletions::Collection,
-    /// Recently ended jobs with the reason that another node has told.
-    end_reasons: RecentlyRemoved,
     in_phase: [u64; Phase::ALL.len()],
     ended: Ended,
     losses: Losses,
@@ -120,8 +117,8 @@ impl Store {
             ready: Vec::new(),
             recently_removed: RecentlyRemoved::new(seed),
             cancelled: RecentlyRemoved::for_workers(seed),
-            refused_copies: RecentlyRemoved::new(seed),
-            claims: Claims::default(),
+            disowned: RecentlyRemoved::new(seed),
+            outbox: Outbox::default(),
             coordinators: Coordinators::default(),
             references: NodeReferences::default(),
             group_clock: LogicalClock::default(),
@@ -132,7 +129,6 @@ impl Store {
             storing_policies: Storing::default(),
             users: UserRows::default(),
             collection: Default::default(),
-            end_reasons: RecentlyRemoved::new(seed),
             in_phase: [0; Phase::ALL.len()],
             ended: Ended::default(),
             losses: Losses::default(),

@@ -1,15 +1,79 @@
-//! Messages to other nodes: which nodes get one, and how a job is written into it.
+//! Messages to other nodes: which nodes get one, how a job is written into it, and the lists that are sent when a step ends.
+
+use std::collections::BTreeMap;
 
 use super::Store;
-use super::lifecycle::due::long_lease_left;
-use crate::bus::internal::Message;
-use crate::bus::{Counts, Notice, Totals};
+use super::job::JobFlags;
+use super::phase::Phase;
+use crate::bus::Notice;
+use crate::bus::internal::{Bid, JobReport, Message};
 use crate::engine::api::effect::{Effects, Image, ImageFields, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::extras::FIRST_DELAY;
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
+use crate::types::extras::{DELIVERIES, FIRST_DELAY, LAST_ERROR, OWNERSHIP, PROGRESS, TIMEOUTS, TOKEN, Tag};
+use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
+
+/// The most jobs in one message.
+const LONGEST_LIST: usize = 1000;
+
+/// The extras that the owner changes while a job lives.
+const CHANGING: [Tag; 5] = [TIMEOUTS, DELIVERIES, LAST_ERROR, TOKEN, PROGRESS];
+
+/// What a step has to tell each node about the owners of jobs, in order. Neighbours of one kind share a message.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox(BTreeMap<u16, Vec<Message<'static>>>);
+
+impl Outbox {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn report(&mut self, node: NodeIndex, report: JobReport) {
+        let messages = self.0.entry(node.0).or_default();
+        match messages.last_mut() {
+            Some(Message::State { jobs }) if jobs.len() < LONGEST_LIST => jobs.push(report),
+            _ => messages.push(Message::State { jobs: vec![report] }),
+        }
+    }
+
+    pub(crate) fn bid(&mut self, node: NodeIndex, bid: Bid) {
+        let messages = self.0.entry(node.0).or_default();
+        match messages.last_mut() {
+            Some(Message::Bids { bids }) if bids.len() < LONGEST_LIST => bids.push(bid),
+            _ => messages.push(Message::Bids { bids: vec![bid] }),
+        }
+    }
+
+    pub(crate) fn consent(&mut self, node: NodeIndex, job: JobId, number: u32) {
+        let messages = self.0.entry(node.0).or_default();
+        match messages.last_mut() {
+            Some(Message::Consent { bids }) if bids.len() < LONGEST_LIST => bids.push((job, number)),
+            _ => messages.push(Message::Consent { bids: vec![(job, number)] }),
+        }
+    }
+
+    pub(crate) fn lack(&mut self, node: NodeIndex, job: JobId) {
+        let messages = self.0.entry(node.0).or_default();
+        match messages.last_mut() {
+            Some(Message::LackJobs { jobs }) if jobs.len() < LONGEST_LIST => jobs.push(job),
+            _ => messages.push(Message::LackJobs { jobs: vec![job] }),
+        }
+    }
+}
 
 impl Store {
+    /// Sends what the outbox has collected.
+    pub(crate) fn flush_outbox(&mut self, out: &mut Effects) {
+        for (node, messages) in std::mem::take(&mut self.outbox.0) {
+            for message in messages {
+                if self.able_to_read(NodeSet::only(NodeIndex(node)), &message).is_empty() {
+                    continue;
+                }
+                self.nodes.send(NodeIndex(node), Outgoing::Other(Box::new(message)), out);
+            }
+        }
+    }
+
     /// Tells one node something about a job.
     pub(crate) fn tell(&mut self, node: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
         self.nodes.send(node, Outgoing::Notice { job, notice }, out);
@@ -33,14 +97,47 @@ impl Store {
         }
     }
 
-    /// Writes a job down as it is sent, with the nodes that may hold it. `delay` is how long the receiver must wait
-    /// before it may queue the job at all.
-    pub(crate) fn image_of(&self, index: JobIndex, delay: Span32, out: &mut Effects) -> Image {
+    /// What this node knows of a job that is not over.
+    pub(crate) fn report_of(&self, index: JobIndex) -> JobReport {
         let job = &self.jobs[index];
+        let (holders, confirmed) = (job.holders(), job.replicas.confirmed().intersection(job.holders()));
+        let is_regular = holders.len() == u32::from(job.replicate) && holders == confirmed;
+        let listed = confirmed.iter().chain(holders.without(confirmed).iter()).filter(|_| !is_regular);
+        let mut extras = Extras::NONE;
+        for (tag, value) in self.jobs.extras(job).iter().filter(|(tag, _)| CHANGING.contains(tag)) {
+            extras.set(tag, value);
+        }
+        JobReport {
+            job: job.id,
+            record: self.ownership_of(index),
+            holders: listed.map(|node| self.nodes.id(node)).collect(),
+            confirmed: confirmed.len() as u8,
+            extras,
+        }
+    }
+
+    /// Whether a replica must bring the job's ownership record, since it is not that of a new job of this node.
+    #[inline]
+    pub(crate) fn needs_report(&self, index: JobIndex) -> bool {
+        let job = &self.jobs[index];
+        job.phase != Phase::Replicating && !(job.is_owned() && self.ownership_of(index).version.is_implied())
+    }
+
+    /// Writes a job down as it is sent, with the nodes that may hold it. `delay` is how long the receiver must wait
+    /// before it may queue the job at all. Only nodes that speak the ownership protocol may get it `with_report`.
+    pub(crate) fn image_of(
+        &self,
+        index: JobIndex,
+        delay: Span32,
+        with_report: bool,
+        out: &mut Effects,
+    ) -> Image {
+        let job = &self.jobs[index];
+        let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
         let fields = ImageFields {
             id: job.id,
             state: job.state() as u8,
-            flags: job.flags.to_wire(),
+            flags: job.flags.to_wire() | if may_be_requeued { JobFlags::WARNS_ON_WIRE } else { 0 },
             replicate: u16::from(job.replicate),
             expires_at: job.expires_at,
             ctime: job.ctime,
@@ -53,56 +150,18 @@ impl Store {
         let (queue, extras) = (self.queue_name_of(job).unwrap_or_default(), self.jobs.extras(job));
         // The receiver sees only what is left of the delay, but needs all of it to tell when half of the job's life is over.
         let is_long = job.delay.millis().0 > job.expires_at.since(job.ctime.millis()).0 / 100;
-        if delay != job.delay && is_long && extras.get(FIRST_DELAY).is_none() {
-            let extras = extras.with(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
-            return out.add_image(fields, queue, &job.body, nodes, &extras);
+        let with_delay = delay != job.delay && is_long && extras.get(FIRST_DELAY).is_none();
+        if !with_delay && !with_report {
+            return out.add_image(fields, queue, &job.body, nodes, extras);
         }
-        out.add_image(fields, queue, &job.body, nodes, extras)
-    }
-
-    /// Tells all other holders that this node has the job in its queue: they wait another retry period, and the one
-    /// that has it queued too, and loses the comparison, gives it up.
-    pub(crate) fn tell_that_queued(&mut self, index: JobIndex, counts: Counts, out: &mut Effects) {
-        self.tell_that_queued_to(self.jobs[index].holders(), index, counts, out);
-    }
-
-    /// Tells some nodes so.
-    pub(crate) fn tell_that_queued_to(
-        &mut self,
-        nodes: NodeSet,
-        index: JobIndex,
-        counts: Counts,
-        out: &mut Effects,
-    ) {
-        let job = &self.jobs[index];
-        let totals = Some(Totals { nacks: job.nacks, additional_deliveries: job.additional_deliveries });
-        self.tell_all(nodes, job.id, Notice::Queued { counts, totals }, out);
-    }
-
-    /// Tells some nodes that a job is held back here, and for how long: none of them queues it before. Nodes that do not
-    /// know the message wait for a retry period, and ask again.
-    pub(crate) fn tell_that_held_to(
-        &mut self,
-        nodes: NodeSet,
-        index: JobIndex,
-        pause: Millis,
-        counts: Counts,
-        out: &mut Effects,
-    ) {
-        let job = &self.jobs[index];
-        if !job.is_shared() {
-            return;
+        let mut extras = extras.clone();
+        if with_delay {
+            extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
         }
-        let able = nodes.intersection(self.nodes.those_with_backoff());
-        let (id, others) = (job.id, nodes.without(able));
-        let totals = Totals { nacks: job.nacks, additional_deliveries: job.additional_deliveries };
-        let message = Message::HeldBack { job: id, pause, totals };
-        self.nodes.send_all(able, &message, out);
-        if counts == Counts::NONE {
-            self.tell_all(others, id, Notice::Working, out);
-        } else {
-            self.tell_all(others, id, Notice::Queued { counts, totals: Some(totals) }, out);
+        if with_report {
+            extras.set(OWNERSHIP, &self.report_of(index).to_bytes(self.rt.now));
         }
+        out.add_image(fields, queue, &job.body, nodes, &extras)
     }
 
     /// Sends a message to those of these nodes that have the features that it needs.
@@ -112,25 +171,11 @@ impl Store {
         message: &Message<'static>,
         out: &mut Effects,
     ) {
-        let able =
-            message.needs().map_or(nodes, |features| nodes.intersection(self.nodes.those_with(features)));
+        let able = self.able_to_read(nodes, message);
         self.nodes.send_all(able, message, out);
     }
 
-    /// Tells some nodes that a worker of this node has the job.
-    pub(crate) fn tell_leased(&mut self, nodes: NodeSet, index: JobIndex, out: &mut Effects) {
-        self.tell_all(nodes, self.jobs[index].id, Notice::Working, out);
-        self.tell_long_lease(nodes, index, out);
-    }
-
-    /// Tells some nodes of a lease that outlasts the retry time, so that they honour it even if this node fails.
-    #[cold]
-    pub(super) fn tell_long_lease(&mut self, nodes: NodeSet, index: JobIndex, out: &mut Effects) {
-        let job = &self.jobs[index];
-        if job.is_shared()
-            && let Some(left) = long_lease_left(job, self.rt.now)
-        {
-            self.send_if_supported(nodes, &Message::Lease { job: job.id, left }, out);
-        }
+    fn able_to_read(&self, nodes: NodeSet, message: &Message<'_>) -> NodeSet {
+        message.needs().map_or(nodes, |features| nodes.intersection(self.nodes.those_with(features)))
     }
 }

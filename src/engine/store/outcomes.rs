@@ -13,7 +13,7 @@ use std::ops::Bound;
 
 use super::Store;
 use super::heap::{block_bytes, tree_bytes, tree_entry_bytes};
-use super::job::JobFlags;
+use super::job::Job;
 use super::key_index::{KeyIndex, mark_of};
 use super::phase::Phase;
 use super::retained::{self, KeptIndex};
@@ -283,22 +283,19 @@ impl Outcomes {
 }
 
 impl Store {
-    /// Why a job has ended of which this node knows only that it is over, and whether a worker is known to have done it.
-    pub(super) fn likely_end(&self, id: &JobId, by_worker: bool) -> EndReason {
-        let goes_on = |why| self.remembers(&successor_of(id, why));
-        if let Some(why) = TOLD_REASONS
-            .into_iter()
-            .filter(|_| !by_worker)
-            .chain([EndReason::Distributed])
-            .find(|why| self.end_reasons.contains(&with_reason(id, *why), self.rt.now))
-        {
-            return why;
-        }
-        match by_worker {
-            false if self.cancelled.contains(id, self.rt.now) => EndReason::Cancelled,
-            false if goes_on(Derivation::DeadLetter) => EndReason::Dead,
-            false if goes_on(Derivation::Move) => EndReason::Moved,
-            _ => EndReason::Acknowledged,
+    /// Why a job has ended, if this node knows that it has.
+    pub(crate) fn known_end(&self, id: &JobId) -> Option<EndReason> {
+        let ended = self.jobs.find(id).map(|index| &self.jobs[index]).filter(|job| job.phase == Phase::Ended);
+        let recorded = || EndReason::of_word(self.outcomes.get(id)?.extras.get(ENDED)?);
+        ended
+            .and_then(Job::end_reason)
+            .or_else(recorded)
+            .or_else(|| self.recently_removed.reason(id, self.rt.now))
+    }
+
+    pub(super) fn revise_outcome(&mut self, id: JobId, why: EndReason) {
+        if let Some(known) = self.outcomes.get(&id).filter(|known| known.is_of_job()) {
+            self.put_outcome(id, known.until, known.extras.with(ENDED, why.word().as_bytes()));
         }
     }
 
@@ -306,7 +303,7 @@ impl Store {
     pub(crate) fn ended_unseen(&self, index: JobIndex) -> Option<Extras<'static>> {
         let job = Some(&self.jobs[index]).filter(|job| job.phase == Phase::Ended)?;
         let mut extras = Extras::NONE;
-        extras.set(ENDED, self.likely_end(&job.id, job.flags.contains(JobFlags::DONE)).word().as_bytes());
+        extras.set(ENDED, job.end_reason().unwrap_or(EndReason::Acknowledged).word().as_bytes());
         Some(extras)
     }
 
@@ -333,9 +330,9 @@ impl Store {
         // An ID that derives from a key must not be used again. A tombstone would also end the replicas that DELJOB leaves.
         let is_from_key = tags.has(KEY) && id.may_be_derived();
         if is_from_key && why == EndReason::Deleted {
-            self.end_reasons.insert(with_reason(&id, why), self.rt.now);
+            self.disowned.insert(id, self.rt.now);
         } else if is_from_key {
-            self.recently_removed.insert(id, self.rt.now);
+            self.recently_removed.insert_with(id, Some(why), self.rt.now);
         }
         if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT]) {
             return;
@@ -469,11 +466,6 @@ impl Store {
         is_new
     }
 
-    /// Remembers for a minute or two why a job has ended, if that does not follow from anything else.
-    pub(crate) fn note_end_reason(&mut self, id: &JobId, why: EndReason) {
-        self.end_reasons.insert(with_reason(id, why), self.rt.now);
-    }
-
     /// Takes up an outcome from the append-only file. The last record of a job counts, also if it has expired.
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         let spilled = SpilledBody::of(extras);
@@ -530,7 +522,7 @@ impl Store {
         // Side by side, so that their cache misses overlap.
         ids.map(|id| self.recently_removed.contains(&id, self.rt.now)).contains(&true)
             || ids.iter().any(|id| self.jobs.find(id).is_some() || self.outcomes.get(id).is_some())
-            || self.end_reasons.contains(&with_reason(id, EndReason::Deleted), self.rt.now)
+            || self.disowned.contains(id, self.rt.now)
     }
 
     /// Whether this node has heard that the job is over. The other one hears it at this moment.
@@ -557,14 +549,4 @@ impl Store {
 pub(crate) fn successor_of(job: &JobId, why: Derivation) -> JobId {
     // Not of the queue, which those who do the old job after all, or move it elsewhere, may not know.
     job.derive(why, b"")
-}
-
-/// The end reasons that holders are told. The others follow from an acknowledgement, a cancellation or a successor.
-pub(crate) const TOLD_REASONS: [EndReason; 2] = [EndReason::Dropped, EndReason::Unanswered];
-
-/// What stands for a job and the reason of its end in a set of IDs.
-fn with_reason(id: &JobId, why: EndReason) -> JobId {
-    let mut bytes = *id.bytes();
-    bytes[12] ^= why as u8;
-    JobId::from_bytes(bytes)
 }

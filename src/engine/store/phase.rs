@@ -19,7 +19,7 @@ pub(crate) enum Phase {
     Ended,
     /// A worker got it from this node. An at-most-once job stays in this phase until it ends.
     Leased,
-    /// Another holder sees to it. This node queues it only if it hears nothing for a retry period.
+    /// Another holder owns it, or it was taken out of its queue here.
     Standby,
     /// This node queues it for the first time when its delay is over.
     Delayed,
@@ -34,12 +34,10 @@ pub(crate) enum Phase {
     Prepared,
     /// It was added to a topic, and is replaced by one job for each bound queue when it falls due.
     AwaitingFanOut,
-    /// A replica of an at-most-once job. Only the node that sent it may release it for delivery.
-    Reserved,
 }
 
 impl Phase {
-    pub(crate) const ALL: [Phase; 12] = [
+    pub(crate) const ALL: [Phase; 11] = [
         Phase::Replicating,
         Phase::Queued,
         Phase::Ended,
@@ -51,7 +49,6 @@ impl Phase {
         Phase::HandingOff,
         Phase::Prepared,
         Phase::AwaitingFanOut,
-        Phase::Reserved,
     ];
 
     /// The phase in which a job with these extras waits while nothing else is known of it.
@@ -79,8 +76,7 @@ impl Phase {
             | Phase::Suspended
             | Phase::HandingOff
             | Phase::Prepared
-            | Phase::AwaitingFanOut
-            | Phase::Reserved => JobState::Active,
+            | Phase::AwaitingFanOut => JobState::Active,
         }
     }
 
@@ -94,12 +90,9 @@ impl Phase {
             | Phase::BackingOff
             | Phase::Suspended
             | Phase::HandingOff => true,
-            Phase::Replicating
-            | Phase::Queued
-            | Phase::Ended
-            | Phase::Prepared
-            | Phase::AwaitingFanOut
-            | Phase::Reserved => false,
+            Phase::Replicating | Phase::Queued | Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => {
+                false
+            }
         }
     }
 
@@ -108,8 +101,8 @@ impl Phase {
         matches!(self, Phase::BackingOff | Phase::Suspended | Phase::HandingOff)
     }
 
-    /// Whether the job waits for a decision instead of a time: a commit, its fan-out, or its release.
+    /// Whether the job waits for a decision instead of a time: its commit or its fan-out.
     pub(crate) const fn is_parked(self) -> bool {
-        matches!(self, Phase::Prepared | Phase::AwaitingFanOut | Phase::Reserved)
+        matches!(self, Phase::Prepared | Phase::AwaitingFanOut)
     }
 }

@@ -1,30 +1,19 @@
 //! What the worker of a job last reported of its progress.
 //!
-//! The text is an extra that belongs to one attempt. It is best effort: it is sent to the other holders once, is not written to
+//! The text is an extra that belongs to one attempt. It is best effort: it travels with the ownership record, is not written to
 //! the append-only file, and is dropped when there is no room for it.
 
 use super::Store;
 use super::job::Job;
 use super::phase::Phase;
 use super::tenants::Usage;
-use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::JobId;
 use crate::types::extras::{MAX_PROGRESS, PROGRESS};
 
 impl Store {
-    /// A worker of this node reports its progress.
-    pub(crate) fn report_progress(&mut self, index: JobIndex, text: &[u8], out: &mut Effects) {
-        self.set_progress(index, text);
-        let job = &self.jobs[index];
-        let report =
-            Message::Progress { job: job.id, earlier_attempts: earlier_attempts(job), text: text.to_vec() };
-        self.send_if_supported(job.holders(), &report, out);
-    }
-
-    /// Another holder passes on a report. It may arrive after the next attempt has begun.
+    /// A legacy node passes on a report. It may arrive after the next attempt has begun.
     pub(crate) fn progress_message(&mut self, id: JobId, attempts_before: u64, text: &[u8]) {
         let is_current = |job: &Job| job.phase != Phase::Ended && earlier_attempts(job) <= attempts_before;
         if let Some(index) = self.jobs.find(&id).filter(|index| is_current(&self.jobs[*index])) {
@@ -42,7 +31,7 @@ impl Store {
 
     /// An empty text removes the report. So does one without room, since the earlier report is outdated.
     #[cold]
-    fn set_progress(&mut self, index: JobIndex, text: &[u8]) {
+    pub(crate) fn set_progress(&mut self, index: JobIndex, text: &[u8]) {
         let extras = self.jobs.extras(&self.jobs[index]);
         let before = extras.get(PROGRESS).unwrap_or_default();
         if before == text {
@@ -67,6 +56,6 @@ impl Store {
     }
 }
 
-fn earlier_attempts(job: &Job) -> u64 {
+pub(crate) fn earlier_attempts(job: &Job) -> u64 {
     u64::from(job.nacks) + u64::from(job.additional_deliveries)
 }

@@ -13,6 +13,7 @@ pub(crate) mod groups;
 pub(crate) mod lanes;
 pub(crate) mod limiter;
 pub(crate) mod line;
+pub(crate) mod pulls;
 mod purging;
 pub(crate) mod rules;
 pub(crate) mod traffic;

@@ -1,13 +1,15 @@
-//! The IDs of jobs that were removed a moment ago, so that a late message does not bring one back to life
-//! (docs/internals/protocol/jobs.md, "Acknowledging").
+//! The IDs of jobs that were removed a moment ago and why they ended, so that a late message does not bring one back to life
+//! (docs/internals/protocol/jobs.md, "Ends").
 //!
 //! Two generations: the younger takes new IDs; when it is full or old it becomes the elder, whose IDs are forgotten.
 //! An ID is remembered for one to two lifetimes, or for at least a generation's number of others. Memory is bounded.
 
-use foldhash::fast::FixedState;
-use hashbrown::HashSet;
+use std::hash::BuildHasher as _;
 
-use crate::types::{JobId, Millis, UnixMillis};
+use foldhash::fast::FixedState;
+use hashbrown::HashTable;
+
+use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
 /// How long a generation takes new IDs: longer than any message is under way.
 const LIFETIME: Millis = Millis(60_000);
@@ -22,8 +24,10 @@ const STAGED: usize = 16;
 /// IDs of jobs that are gone.
 #[derive(Debug)]
 pub(crate) struct RecentlyRemoved {
-    young: HashSet<u64, FixedState>,
-    old: HashSet<u64, FixedState>,
+    /// Marks, with the code of the reason in their low bits.
+    young: HashTable<u64>,
+    old: HashTable<u64>,
+    hasher: FixedState,
     /// IDs of the younger generation that are not in its table yet.
     staged: Vec<u64>,
     /// When the younger generation began.
@@ -36,10 +40,10 @@ pub(crate) struct RecentlyRemoved {
 
 impl RecentlyRemoved {
     pub(crate) fn new(seed: u64) -> RecentlyRemoved {
-        let hasher = FixedState::with_seed(seed);
         RecentlyRemoved {
-            young: HashSet::with_hasher(hasher.clone()),
-            old: HashSet::with_hasher(hasher),
+            young: HashTable::new(),
+            old: HashTable::new(),
+            hasher: FixedState::with_seed(seed),
             staged: Vec::new(),
             since: UnixMillis(0),
             lifetime: LIFETIME,
@@ -54,8 +58,13 @@ impl RecentlyRemoved {
 
     /// Remembers that a job is gone.
     pub(crate) fn insert(&mut self, job: JobId, now: UnixMillis) {
+        self.insert_with(job, None, now);
+    }
+
+    /// The same with the reason, which replaces an earlier one.
+    pub(crate) fn insert_with(&mut self, job: JobId, reason: Option<EndReason>, now: UnixMillis) {
         if self.young.len() >= CAPACITY || now.since(self.since) >= self.lifetime {
-            self.young.extend(self.staged.drain(..));
+            self.unstage();
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();
             if now.since(self.since).0 >= 2 * self.lifetime.0 {
@@ -63,20 +72,46 @@ impl RecentlyRemoved {
             }
             self.since = now;
         }
-        self.staged.push(mark(&job));
+        self.staged.push(mark(&job) | u64::from(EndReason::code(reason)));
         // A small table is in the cache anyway.
         if self.staged.len() >= STAGED || self.young.len() < STAGED * STAGED {
-            self.staged.drain(..).for_each(|mark| _ = self.young.insert(mark));
+            self.unstage();
             self.bytes = (self.young.capacity() + self.old.capacity()) * (size_of::<u64>() + 1);
         }
     }
 
+    fn unstage(&mut self) {
+        let hash = |entry: &u64| self.hasher.hash_one(entry & !REASON);
+        for new in self.staged.drain(..) {
+            let entry =
+                self.young.entry(hash(&new), |entry| (entry ^ new) & !REASON == 0, hash).or_insert(new);
+            if new & REASON != 0 {
+                *entry.into_mut() = new;
+            }
+        }
+    }
+
+    /// The entries of a job, the latest first.
+    #[inline]
+    fn entries(&self, job: &JobId, now: UnixMillis) -> impl Iterator<Item = u64> {
+        let (age, mark) = (now.since(self.since), mark(job));
+        let (is_its, hash) = (move |entry: &u64| entry & !REASON == mark, self.hasher.hash_one(mark));
+        let is_fresh = age.0 < 2 * self.lifetime.0;
+        let staged = self.staged.iter().rev().filter(move |entry| is_fresh && is_its(entry));
+        let tables = [(is_fresh, &self.young), (age < self.lifetime, &self.old)].into_iter();
+        staged
+            .chain(tables.filter_map(move |(counts, table)| table.find(hash, is_its).filter(|_| counts)))
+            .copied()
+    }
+
     /// Whether a job is known to be gone.
     pub(crate) fn contains(&self, job: &JobId, now: UnixMillis) -> bool {
-        let (age, mark) = (now.since(self.since), mark(job));
-        let fresh =
-            age.0 < 2 * self.lifetime.0 && (self.young.contains(&mark) || self.staged.contains(&mark));
-        fresh || (age < self.lifetime && self.old.contains(&mark))
+        self.entries(job, now).next().is_some()
+    }
+
+    /// Why it is gone, if that is known.
+    pub(crate) fn reason(&self, job: &JobId, now: UnixMillis) -> Option<EndReason> {
+        self.entries(job, now).find_map(|entry| EndReason::from_code((entry & REASON) as u8))
     }
 
     /// Gives the memory back if all IDs have expired.
@@ -88,8 +123,7 @@ impl RecentlyRemoved {
 
     /// Forgets all of them, and gives their memory back.
     pub(crate) fn clear(&mut self) {
-        let empty = HashSet::with_hasher(self.young.hasher().clone());
-        (self.young, self.old, self.bytes) = (empty.clone(), empty, 0);
+        (self.young, self.old, self.bytes) = (HashTable::new(), HashTable::new(), 0);
         self.staged.clear();
     }
 
@@ -99,11 +133,16 @@ impl RecentlyRemoved {
     }
 }
 
-/// The 64 bits that stand for an ID. A shorter entry means fewer cache misses. Among 131,072 entries, one of a hundred million
+/// The bits of an entry that hold the reason.
+const REASON: u64 = 15;
+const _: () = assert!(EndReason::ALL.len() <= REASON as usize);
+
+/// The 60 bits that stand for an ID. A shorter entry means fewer cache misses. Among 131,072 entries, one of eight million
 /// million new jobs is mistaken for a removed one.
 fn mark(job: &JobId) -> u64 {
     let [first, second, third] = job.words();
-    (second ^ first.rotate_left(32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ third
+    let mix = |word: u64| word.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    mix(mix(second ^ first.rotate_left(32)).rotate_left(32) ^ third) & !REASON
 }
 
 #[cfg(test)]

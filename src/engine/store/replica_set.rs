@@ -105,9 +105,6 @@ impl Store {
     /// These nodes hold the job no more. Needs no record: a restart skips forgotten nodes, and any other surplus holder only
     /// costs a message.
     pub(crate) fn remove_holders(&mut self, index: JobIndex, nodes: NodeSet) {
-        if !self.jobs[index].holders().intersection(nodes).is_empty() {
-            self.release_claim(index);
-        }
         let replicas = &mut self.jobs[index].replicas;
         *replicas = ReplicaSet::new(replicas.holders.without(nodes), replicas.confirmed.without(nodes));
     }

@@ -5,11 +5,10 @@
 //!
 //! * a job of which this node holds the only copy, and which was queued and not delivered, is queued again at once; so is
 //!   one that may be delivered only once, since it is queued at one node at a time;
-//! * other holders may have queued or delivered the others meanwhile. A job that was queued here waits three seconds, in
-//!   which the other holders are warned and may object, and is then queued without counting as a delivery. One that a worker
-//!   had waits until its lease ends. Those that are due then are paced, oldest first, since each costs messages;
+//! * another holder may have taken over any other job that this node owned. It goes on from where it was once this node has won a
+//!   bid for it;
 //! * files of RC1 do not say whether a queued job was delivered, so it waits for its whole retry period;
-//! * after a controlled restart (`aof-enqueue-jobs-once`) everything that was queued is.
+//! * after a controlled restart (`aof-enqueue-jobs-once`) everything that was queued is, unless another member holds it.
 //!
 //! A job that may be delivered only once, and was, is never queued again. Delays go on where they were.
 
@@ -24,6 +23,7 @@ use crate::engine::api::request::PauseState;
 use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::extras::SPILLED;
+use crate::types::ownership::Stage;
 use crate::types::{Ctime, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
 /// What is noted between the first record and the last.
@@ -52,12 +52,8 @@ impl Restoring {
     }
 }
 
-/// How long after a start a job with other holders is queued at the earliest: links must be up by then, and the others
-/// have been warned.
-const MEETING_TIME: Millis = Millis(3000);
-
-/// How many overdue jobs with other holders fall due in each millisecond after that time.
-const OVERDUE_PER_MILLI: u64 = 100;
+/// How many restored ends are repeated to their holders in each millisecond.
+const ENDS_PER_MILLI: u64 = 100;
 
 /// Which of the jobs that were queued are queued again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +143,7 @@ impl Store {
     fn take_in(&mut self, index: JobIndex, extras: Extras<'static>, flags: u8, queued: bool) {
         self.jobs.set_extras(index, extras);
         self.account_for(index);
-        self.restore_flags(index, flags);
+        self.restore_flags(index, flags, queued);
         self.hold_group_places(index);
         self.share_restored_body(index);
         if self.jobs[index].has_extras() {
@@ -207,7 +203,7 @@ impl Store {
         let index = match self.jobs.find(&acked.id) {
             Some(index) => index,
             None if acked.expires_at <= self.rt.now => return,
-            None => self.remember_unknown_ack(acked.id, acked.expires_at.since(self.rt.now)),
+            None => self.remember_unknown_ack(acked.id, None, acked.expires_at.since(self.rt.now)),
         };
         self.restoring.set_queued(index, false);
         self.restore_done(index);
@@ -238,29 +234,34 @@ impl Store {
         let mut queued: Vec<(Ctime, JobIndex)> = Vec::new();
         let mut waiting = Vec::new();
         self.jobs.scan(0, usize::MAX, |index, job| {
-            if restoring.was_queued(index) && job.expires_at > self.rt.now && may_be_queued(job, requeueing) {
+            if restoring.was_queued(index)
+                && job.expires_at > self.rt.now
+                && self.may_queue_restored(job, requeueing)
+            {
                 queued.push((job.ctime, index));
             } else {
                 waiting.push(index);
             }
             true
         });
-        let mut overdue = Vec::new();
+        let mut ends = 0;
         for index in waiting {
-            let was_queued = restoring.was_queued(index);
-            if was_queued && !self.jobs[index].is_at_most_once() {
-                self.restore_undelivered(index);
-            }
-            match self.due_again(index, was_queued, restoring.reached) {
-                Some(due) => self.resume(index, due),
-                None => overdue.push((self.jobs[index].ctime, index)),
+            if self.jobs[index].phase == Phase::Ended {
+                self.resume(index, self.rt.now + Millis(ends / ENDS_PER_MILLI));
+                ends += 1;
+            } else {
+                self.resume_waiting(index, restoring.was_queued(index), (restoring.reached, requeueing));
             }
         }
-        self.pace_overdue(overdue, &restoring);
         // In their order, so that most of them go to the fast lane of their queue.
         queued.sort_unstable_by_key(|(ctime, JobIndex(slot))| (*ctime, *slot));
         for (_, index) in &queued {
             self.queue_again(*index);
+            let job = &self.jobs[*index];
+            if job.is_shared() && !job.is_at_most_once() {
+                // The file does not have the last step of the term, which the other holders know.
+                self.reassert(*index, job.term().saturating_add(1));
+            }
         }
         // The queues have seen the groups as they are now.
         self.jobs.groups_mut().forget_changes();
@@ -272,38 +273,41 @@ impl Store {
         queued.len() as u64
     }
 
-    /// Sets the timers of jobs that are due and concern other nodes. The order of creation is the cheapest for the queues.
-    fn pace_overdue(&mut self, mut overdue: Vec<(Ctime, JobIndex)>, restoring: &Restoring) {
-        overdue.sort_unstable_by_key(|(ctime, JobIndex(slot))| (*ctime, *slot));
-        // One jitter for all keeps the order, and still separates this node from others that start with it.
-        let jitter = if overdue.is_empty() { Millis(0) } else { self.jitter() };
-        for (rank, (_, index)) in (0..).zip(overdue) {
-            let was_queued = restoring.was_queued(index);
-            let wait = match self.jobs[index].phase {
-                Phase::Ended => jitter.0,
-                _ if was_queued => MEETING_TIME.0,
-                _ => MEETING_TIME.0 + jitter.0,
-            };
-            self.resume(index, self.rt.now + Millis(wait + rank / OVERDUE_PER_MILLI));
-            let phase = self.jobs[index].phase;
-            self.claims.set_restored(index, was_queued && phase == Phase::Standby || phase == Phase::Delayed);
-        }
+    fn may_queue_restored(&self, job: &Job, requeueing: Requeueing) -> bool {
+        let is_spent = job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED) || job.is_stub();
+        // Nobody takes over a job that may be delivered once, whoever handed it over or was this node under another name.
+        let is_alone = job.is_at_most_once() || !job.is_shared();
+        !is_spent
+            && match requeueing {
+                Requeueing::Own => is_alone && job.requeue_at != JobRecord::DUE_UNKNOWN,
+                Requeueing::All => is_alone || job.is_owned(),
+            }
     }
 
-    /// When a job that is not queued now is to be queued. `None` if it is overdue and concerns other nodes, which must have
-    /// time to object.
-    fn due_again(&mut self, index: JobIndex, was_queued: bool, reached: UnixMillis) -> Option<UnixMillis> {
-        if self.jobs[index].phase == Phase::Ended {
-            return None;
+    /// A job that is neither queued now nor over goes on to wait.
+    fn resume_waiting(
+        &mut self,
+        index: JobIndex,
+        was_queued: bool,
+        (reached, requeueing): (UnixMillis, Requeueing),
+    ) {
+        let job = &self.jobs[index];
+        let is_known = job.requeue_at != JobRecord::DUE_UNKNOWN || requeueing == Requeueing::All;
+        let needs_bid = job.is_owned() && job.is_shared() && !job.is_at_most_once();
+        if was_queued && !job.is_at_most_once() {
+            self.restore_undelivered(index);
         }
         let due = self.due_by_record(index, was_queued, reached);
-        let job = &self.jobs[index];
-        let must_wait = job.is_shared() && job.requeue_at != JobRecord::DUE_UNKNOWN;
-        Some(due).filter(|due| !must_wait || *due > self.rt.now + MEETING_TIME)
+        self.resume(index, due);
+        if needs_bid {
+            self.doubt_restored(
+                index,
+                if was_queued && is_known { Stage::Waiting } else { self.jobs[index].stage() },
+            );
+        }
     }
 
-    fn due_by_record(&mut self, index: JobIndex, was_queued: bool, reached: UnixMillis) -> UnixMillis {
-        let jitter = self.jitter();
+    fn due_by_record(&self, index: JobIndex, was_queued: bool, reached: UnixMillis) -> UnixMillis {
         let job = &self.jobs[index];
         if job.is_at_most_once() && (was_queued || job.flags.contains(JobFlags::DELIVERED)) {
             return UnixMillis::NEVER;
@@ -315,13 +319,18 @@ impl Store {
             // A wall clock that was set back must not postpone a job: it waits no longer than when it was new.
             let born = birth(job.id, job.expires_at);
             let may_be_set_back = self.rt.now < reached.max(job.ctime.millis());
-            let longest = match job.phase.is_held() {
+            let stage = job.stage();
+            let longest = match matches!(stage, Stage::BackingOff | Stage::HandingOff | Stage::Prepared) {
                 true => job.requeue_at.since(born.unwrap_or(reached)),
                 // A worker may have asked for more than the retry time.
-                false if job.flags.contains(JobFlags::DELIVERED) && !may_be_set_back => {
+                false
+                    if (stage == Stage::Leased || job.flags.contains(JobFlags::DELIVERED))
+                        && !may_be_set_back =>
+                {
                     job.requeue_at.since(self.rt.now)
                 }
-                false => Millis(job.delay.millis().0 + job.retry.millis().0 + jitter.0),
+                false if stage == Stage::Delayed && !may_be_set_back => job.requeue_at.since(self.rt.now),
+                false => Millis(job.delay.millis().0 + job.retry.millis().0),
             };
             let latest = self.rt.now + longest;
             let due = if job.requeue_at.is_never() { job.requeue_at } else { job.requeue_at.min(latest) };
@@ -336,7 +345,7 @@ impl Store {
         } else if job.is_at_most_once() {
             UnixMillis::NEVER
         } else {
-            self.rt.now + job.retry.millis() + jitter
+            self.rt.now + job.retry.millis()
         }
     }
 }
@@ -346,15 +355,4 @@ impl Store {
 fn birth(id: JobId, expires_at: UnixMillis) -> Option<UnixMillis> {
     let minutes = Some(id.ttl_minutes() | 1).filter(|minutes| *minutes < u16::MAX)?;
     Some(expires_at - Millis::from_secs(60 * (u64::from(minutes) + 1)))
-}
-
-fn may_be_queued(job: &Job, requeueing: Requeueing) -> bool {
-    if job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED) {
-        return false;
-    }
-    let known = job.requeue_at != JobRecord::DUE_UNKNOWN;
-    // Of those that may be delivered once, nobody else queues one that was queued here, whoever handed it over or was
-    // this node under another name.
-    let alone = job.is_at_most_once() || job.holders() == NodeSet::only(NodeIndex::MYSELF);
-    requeueing == Requeueing::All || (known && alone)
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::Store;
-use super::phase::Phase;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{GROUP, PLACE, Pairs, TARGETS, TOKEN};
+use crate::types::ownership::Stage;
 use crate::types::{JobId, UnixMillis};
 
 /// No clock gets here before the year 2255, and JavaScript reads all smaller numbers exactly. Greater numbers are mistakes.
@@ -104,7 +104,8 @@ impl Store {
             return self.last_token_of(index) <= token;
         }
         // While the job waits here, the worker of the attempt before is still the last one. But it has no lease to renew.
-        let is_unclaimed = !renews && (job.phase == Phase::Queued || job.phase.is_held());
+        let is_unclaimed =
+            !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
         let attempts_before = u64::from(job.nacks) + u64::from(job.additional_deliveries);
         token == 0 || token.saturating_add(is_unclaimed.into()) > attempts_before
     }

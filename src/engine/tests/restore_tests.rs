@@ -12,7 +12,6 @@ use crate::engine::api::request::{AddJob, Replication, Request};
 use crate::engine::api::settings::EngineSettings;
 use crate::engine::internal::Engine;
 use crate::engine::store::journal::Walk;
-use crate::engine::store::lifecycle::due::pause_left;
 use crate::engine::store::restore::Requeueing;
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
@@ -217,7 +216,7 @@ fn a_pause_is_as_long_after_a_restart_as_before() {
     held.requeue_at = NOW + Millis::from_secs(21);
     let engine = restored(vec![Record::Job(held)], Requeueing::Own);
     let index = engine.store.jobs.find(&id(1, 5)).expect("it is held back");
-    assert_eq!(pause_left(&engine.store.jobs[index], NOW), Some(Millis::from_secs(21)));
+    assert_eq!(engine.store.jobs[index].requeue_at.since(NOW), Millis::from_secs(21));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use super::claims::Identity;
 use super::wrapping::Wrapping;
+use crate::bus::internal::TransitClock;
 use crate::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, Session};
 use crate::config::BindAddress;
 use crate::engine::{LinkId, PeerLinkId, Via};
@@ -23,6 +24,7 @@ pub(super) struct Link {
     pub(super) stream: TcpStream,
     pub(super) wrapping: Wrapping,
     pub(super) reader: FrameReader,
+    pub(super) clock: TransitClock,
     pub(super) output: FrameWriter,
     /// What seals it, if the cluster has a secret.
     pub(super) session: Option<Box<Session>>,
@@ -84,6 +86,7 @@ impl Link {
             stream,
             wrapping: Wrapping::Plain,
             reader: FrameReader::new(MAX_FRAME_LEN),
+            clock: TransitClock::default(),
             output: FrameWriter::new(),
             session: None,
             identity: Identity::default(),

@@ -85,8 +85,8 @@ pub(super) struct Peers {
     resume: Vec<u32>,
     /// Links that had more to write than a turn's share.
     unwritten: Vec<u32>,
-    /// Own links that ended, which the engine must be told.
-    downs: VecDeque<LinkId>,
+    /// Own links that ended, which the engine must be told, and whether they were refused.
+    downs: VecDeque<(LinkId, bool)>,
     /// The notices of the frame at hand that the engine has yet to get. Kept for its capacity.
     notices: Vec<(JobId, Notice)>,
     /// Own links that are being connected, by when they must be.
@@ -233,7 +233,7 @@ impl Peers {
                 Err(error) => {
                     tracing::debug!(%address, %error, "cannot connect to a node");
                     self.members.set_reach(address, Reach::Unreachable);
-                    return self.downs.push_back(id);
+                    return self.downs.push_back((id, false));
                 }
             };
         let slot = self.links.insert(|slot| {
@@ -267,7 +267,8 @@ impl Peers {
             }
             (Ok(_), _) => None,
             (Err(error), _) => {
-                self.lose(slot, registry, &error.to_string());
+                let is_refused = error.kind() == std::io::ErrorKind::ConnectionRefused;
+                self.end_link(slot, registry, &error.to_string(), is_refused);
                 None
             }
         }
@@ -337,10 +338,14 @@ impl Peers {
 
     /// Ends a link that did not end by the engine's will.
     fn lose(&mut self, slot: u32, registry: &Registry, why: &str) {
+        self.end_link(slot, registry, why, false);
+    }
+
+    fn end_link(&mut self, slot: u32, registry: &Registry, why: &str, is_refused: bool) {
         let Some(link) = self.remove(slot, registry) else { return };
         tracing::debug!(address = %link.address(), why, "a link between nodes ended");
         if let Side::Own { id, .. } = link.side {
-            self.downs.push_back(id);
+            self.downs.push_back((id, is_refused));
         }
     }
 

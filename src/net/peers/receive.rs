@@ -176,7 +176,8 @@ impl Peers {
         engine: &Engine,
         by: Carrier<'_>,
     ) -> Option<(Header, impl Iterator<Item = Result<Message<'a>, BusError>> + use<'a>)> {
-        let (header, messages) = match decode(frame, by.now) {
+        let sent_at = self.links.get_mut(slot).map_or(by.now, |link| link.clock.sent_at(frame, by.now));
+        let (header, messages) = match decode(frame, sent_at) {
             Ok(frame) => frame,
             Err(error) => {
                 self.drop_frame(slot, error, by);

@@ -47,7 +47,7 @@ impl Peers {
             if let Some(unsaid) = self.log.due(Said::NoBus, by.now) {
                 tracing::warn!(%address, unsaid, "cannot connect to a node: without a port there is no cluster");
             }
-            return self.downs.push_back(id);
+            return self.downs.push_back((id, false));
         }
         let patience = Millis(by.config.cluster_node_timeout.0 / 2).max(MIN_PATIENCE);
         let source = link::source_for(address, by.config.bind.addresses());
@@ -56,11 +56,11 @@ impl Peers {
 
     /// Gives up a link; nothing more is heard of it.
     pub(in crate::net) fn close_link(&mut self, id: LinkId, by: Carrier<'_>) {
-        self.downs.retain(|down| *down != id);
+        self.downs.retain(|(down, _)| *down != id);
         if let Some(slot) = self.own_slot(id) {
             // What was said before closing is still said if the socket takes it.
             self.write(slot, by.registry);
-            self.downs.retain(|down| *down != id);
+            self.downs.retain(|(down, _)| *down != id);
             if let Some(link) = self.remove(slot, by.registry).filter(|link| link.is_up()) {
                 self.members.set_reach(link.address(), Reach::Silent);
             }

@@ -123,13 +123,13 @@ fn a_link_that_cannot_be_opened_is_told_once() {
     let mut shell = Shell::new();
     shell.open(1, address);
     assert_eq!(shell.connect(), None);
-    assert_eq!(shell.bus.downs, [LinkId(1)]);
+    assert_eq!(shell.bus.downs[0].0, LinkId(1));
     assert!(shell.bus.own.is_empty() && shell.bus.connecting.is_empty());
     // The machine itself cannot be reached from an address that no interface has.
     shell.bus.downs.clear();
     let by = Opening { registry: shell.poll.registry(), now: NOW, patience: Millis(1) };
     shell.bus.open(LinkId(2), address, Some("192.0.2.1".parse().unwrap()), by);
-    assert_eq!(shell.bus.downs, [LinkId(2)]);
+    assert_eq!(shell.bus.downs[0].0, LinkId(2));
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_node_that_takes_nothing_loses_its_link_at_the_limit() {
             break;
         }
     }
-    assert_eq!(shell.bus.downs, [LinkId(1)]);
+    assert_eq!(shell.bus.downs[0].0, LinkId(1));
     assert!((LIMIT as u64..LIMIT as u64 + 10_200).contains(&most), "{most} bytes waited");
     assert_eq!(shell.bus.facts().output_bytes, 0);
     assert!(shell.bus.dirty.iter().all(|slot| shell.bus.links.get(*slot).is_none()));

@@ -63,7 +63,7 @@ impl Peers {
 
     /// What the engine must be told about the first of them.
     pub(in crate::net) fn take_lost_link(&mut self) -> Option<Input<'static>> {
-        let link = self.downs.pop_front()?;
-        Some(Input::LinkDown { link })
+        let (link, is_refused) = self.downs.pop_front()?;
+        Some(if is_refused { Input::LinkRefused { link } } else { Input::LinkDown { link } })
     }
 }

@@ -114,6 +114,9 @@ impl Server {
             self.password_changed();
         }
         self.storage.change_sync_policy(&self.config);
+        if parameter == Setting::ClusterFastTakeover {
+            self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
+        }
         if tell_engine {
             self.step(Input::Control(Control::Settings(engine)));
         }
@@ -322,6 +325,7 @@ impl Server {
             self.submit_users(self.security.edits_of_aclfile(&self.engine, &self.config)?)?;
         }
         self.security.warn_of_earlier_categories();
+        self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
         self.follow_barrier();
         self.http.iter().for_each(Mailbox::open);
         Ok(())

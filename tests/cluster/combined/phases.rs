@@ -107,7 +107,7 @@ impl Case {
         };
         let commands: &[&str] = match phase {
             Ended => {
-                lose(&mut net, |message| message.name() == "GOTACK");
+                lose(&mut net, |message| ["STORED", "GOTACK"].contains(&message.name()));
                 &["ACKJOB %"]
             }
             HandingOff => {
@@ -200,7 +200,10 @@ fn the_table_has_every_phase_of_the_engine() {
     let variants = source.split_once("enum Phase {").and_then(|(_, rest)| rest.split_once("\n}"));
     let lines = variants.expect("the enum").0.lines().map(str::trim).filter(|line| !line.starts_with('/'));
     let engine: Vec<&str> = lines.filter_map(|line| line.strip_suffix(',')).collect();
-    let table = PHASES.iter().filter(|phase| **phase != LeasedAtMostOnce).map(|phase| format!("{phase:?}"));
+    let table = PHASES
+        .iter()
+        .filter(|phase| ![LeasedAtMostOnce, Reserved].contains(phase))
+        .map(|phase| format!("{phase:?}"));
     assert_eq!(table.collect::<Vec<_>>(), engine);
 }
 

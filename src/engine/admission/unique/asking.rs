@@ -104,7 +104,7 @@ impl Searches {
         let Some(search) = self.by_key.get(&key) else { return false };
         let adds = search.askers.front().is_some_and(|asker| asker.wish.takes_key());
         match search.stage {
-            SearchStage::Creating => true,
+            SearchStage::Suspending | SearchStage::Creating => true,
             SearchStage::Ready | SearchStage::GivingWay => false,
             SearchStage::Asking if !adds => false,
             SearchStage::Asking => {

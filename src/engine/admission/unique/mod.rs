@@ -24,11 +24,12 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::{AddJob, AddUnique, KeyRequest, OnceAdded, Unique};
 use crate::engine::replication::{Replicator, copy};
 use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::event::Lifecycle;
+use crate::engine::runtime::event::{Lifecycle, Suspension};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
+use crate::types::ownership::Stage;
 use crate::types::{JobId, KeyMark, NodeSet, UnixMillis, limits};
 use resolve::{answer_key, check_predecessor};
 
@@ -110,6 +111,8 @@ pub(super) enum SearchStage {
     Asking,
     /// Another node goes first.
     GivingWay,
+    /// The owner of the job that is to be replaced was asked to suspend it.
+    Suspending,
     /// The job is being made.
     Creating,
 }
@@ -132,6 +135,8 @@ pub(super) struct Search {
     is_used: bool,
     /// The job that is to go when the new one is there.
     replaced: Option<JobId>,
+    /// What its owner has answered.
+    suspension: Option<Suspension>,
     /// For THEN: an ended job whose window still covers the key. It counts unless the predecessor has the key, and passes it on.
     ended: Option<Known>,
     is_inherited: bool,
@@ -318,6 +323,7 @@ impl Searches {
             derived_id: None,
             is_used: false,
             replaced: None,
+            suspension: None,
             ended: None,
             is_inherited: false,
             began: UnixMillis(0),
@@ -374,7 +380,7 @@ impl Searches {
         let known = find_key(store, key);
         let Some(search) = self.by_key.get(&key) else { return };
         let Some(asker) = search.askers.front() else { return };
-        if let SearchStage::Asking | SearchStage::Creating = search.stage {
+        if let SearchStage::Asking | SearchStage::Suspending | SearchStage::Creating = search.stage {
             return;
         }
         let derived_id = match &asker.wish {
@@ -393,7 +399,7 @@ impl Searches {
         (search.asked, search.silent) = (NodeSet::EMPTY, NodeSet::EMPTY);
         (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
         (search.question, search.stage, search.began) = (question, SearchStage::Asking, store.rt.now);
-        (search.ended, search.is_inherited) = (None, false);
+        (search.ended, search.is_inherited, search.suspension) = (None, false, None);
         match known.filter(|known| self.settles(key, *known)) {
             _ if is_used => self.key_is_free(store, replicator, key, out),
             Some(known) => self.key_is_known(store, replicator, key, known, None, out),
@@ -422,7 +428,7 @@ pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
     let jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id)).map(|index| &store.jobs[index]);
     let alive = jobs.filter(|job| job.phase != Phase::Ended && !store.is_purged(job)).map(|job| {
         // To replace a job in hand-off would discard its successor.
-        let is_busy = job.is_in_flight() || job.phase == Phase::HandingOff;
+        let is_busy = matches!(job.stage(), Stage::Leased | Stage::HandingOff);
         let stage = if is_busy { KeyStage::Working } else { KeyStage::Waits };
         (job.ctime, Known { id: job.id, stage, is_prepared: store.jobs.extras(job).get(PREPARED).is_some() })
     });

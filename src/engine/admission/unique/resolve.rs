@@ -12,7 +12,7 @@ use crate::engine::api::request::{AddJob, OnceAdded, Unique};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::replication::pending::Then;
 use crate::engine::replication::{Replicator, create};
-use crate::engine::runtime::event::Event;
+use crate::engine::runtime::event::{Event, Suspension};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::key_index::mark_of;
@@ -138,6 +138,16 @@ impl Searches {
         if let Some(known) = search.ended.filter(|_| !search.is_inherited) {
             return self.key_is_known(store, replicator, key, known, None, out);
         }
+        // Until its commit, a prepared job leaves the old one as it is.
+        let replaces_now =
+            |asker: &Asker| !matches!(&asker.wish, Wish::Add(addition) if addition.is_prepared());
+        if let Some(job) = search.replaced
+            && search.suspension.is_none()
+            && search.askers.front().is_some_and(replaces_now)
+        {
+            self.by_key.entry(key).and_modify(|search| search.stage = SearchStage::Suspending);
+            return store.emit(Event::SuspendForKey { key, job });
+        }
         if search.askers.front().is_some_and(|asker| matches!(asker.wish, Wish::Add(_))) {
             return self.create_for_key(store, replicator, key, out);
         }
@@ -160,6 +170,28 @@ impl Searches {
         }
     }
 
+    /// The owner of the job that is to be replaced has answered.
+    pub(crate) fn suspended(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        (key, id): (KeyMark, JobId),
+        result: Suspension,
+        out: &mut Effects,
+    ) {
+        let is_awaited =
+            |search: &&mut Search| search.stage == SearchStage::Suspending && search.replaced == Some(id);
+        let Some(search) = self.by_key.get_mut(&key).filter(is_awaited) else { return };
+        (search.stage, search.suspension) = (SearchStage::Asking, Some(result));
+        if result == Suspension::Running {
+            search.replaced = None;
+            let known = Known { id, stage: KeyStage::Working, is_prepared: false };
+            self.key_is_known(store, replicator, key, known, None, out);
+        } else {
+            self.key_is_free(store, replicator, key, out);
+        }
+    }
+
     /// Adds the job of the first asker.
     pub(super) fn create_for_key(
         &mut self,
@@ -176,10 +208,13 @@ impl Searches {
         }
         let search = self.by_key.get_mut(&key).expect("its caller has it");
         let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front_mut() else { return };
-        let origin = if let Some(OnceAdded::Replayed { .. }) = addition.unique.once_added {
-            Origin::Replay
-        } else {
-            Origin::Client
+        let origin = match (&addition.unique.once_added, search.suspension) {
+            (Some(OnceAdded::Replayed { .. }), _) => Origin::Replay,
+            (_, Some(Suspension::Dequeued)) => Origin::Replacement,
+            (_, Some(_)) if !addition.job.delay.is_zero() || addition.job.at > Some(now) => {
+                Origin::Replacement
+            }
+            _ => Origin::Client,
         };
         let is_replacement = addition.is_prepared() && addition.unique.replace;
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
@@ -272,6 +307,11 @@ impl Searches {
 
     /// The first who waits for a key gets no job.
     pub(super) fn refuse_front(&mut self, store: &mut Store, key: KeyMark, why: Refusal, out: &mut Effects) {
+        let search = &self.by_key[&key];
+        let is_kept = |job: &JobId| search.suspension == Some(Suspension::Dequeued) && !store.is_over(job);
+        if let Some(job) = search.replaced.filter(is_kept) {
+            store.emit(Event::ResumeSuspended(job));
+        }
         let (client, wish) = self.pop_front(store, key);
 
         if let Wish::Add(addition) = wish

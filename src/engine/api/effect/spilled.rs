@@ -58,7 +58,7 @@ impl Effects {
                 .filter_map(|image| self.read_for(&image.body))
         };
         let reads: Vec<&PendingBody> = match outgoing {
-            Outgoing::Notice { .. } => Vec::new(),
+            Outgoing::Notice { .. } | Outgoing::End { .. } => Vec::new(),
             Outgoing::ReplJob { image, .. } | Outgoing::SyncJob { image, .. } => {
                 of_images(image.0, 1).collect()
             }

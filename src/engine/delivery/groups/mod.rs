@@ -33,7 +33,7 @@ impl Grouping {
     }
 
     pub(super) fn expect_lost_messages(&mut self, store: &mut Store) {
-        self.votes.expect_lost_messages(store.rt.now);
+        self.votes.expect_lost_messages();
         self.next_deadline().into_iter().for_each(|at| store.rt.work_by(at));
     }
 }

@@ -7,14 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::votes;
-use crate::bus::{Ballot, GroupWord, Motion, Verdict};
+use crate::bus::{Ballot, Counts, GroupWord, Motion, Verdict};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::delivery::Delivery;
-use crate::engine::replication::{arbitration, quorum};
+use crate::engine::replication::{ownership, quorum};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job_table::groups::{GroupId, Member};
-use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::groups::Stage;
 use crate::engine::store::sequence::{LastTurn, group_record_id};
 use crate::types::extras::{PLACE, TOKEN};
@@ -130,12 +129,11 @@ impl Delivery {
 
 /// Whether the job is over, or a worker of this node has it. Tells the asking node which of the two.
 fn is_taken(store: &mut Store, asker: NodeIndex, id: JobId, out: &mut Effects) -> bool {
-    let is_taken = match store.jobs.find(&id).map(|index| &store.jobs[index]) {
-        Some(job) => job.phase == Phase::Ended || job.is_leased(store.rt.now),
-        None => store.recently_removed.contains(&id, store.rt.now),
-    };
-    if is_taken {
-        arbitration::will_queue(store, asker, id, out);
+    let index = store.jobs.find(&id);
+    let is_taken = store.is_over(&id) || index.is_some_and(|index| store.jobs[index].is_leased(store.rt.now));
+    if is_taken && let Some(index) = ownership::live_job(store, asker, id, out) {
+        store.add_holders(index, NodeSet::only(asker));
+        store.announce(index, Counts::NONE);
     }
     is_taken
 }

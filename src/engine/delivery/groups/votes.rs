@@ -78,8 +78,6 @@ pub(crate) struct Votes {
     retries: BTreeSet<(UnixMillis, u64)>,
     /// When the current period of retries ends, and how many it has had.
     period: (UnixMillis, usize),
-    /// Retries that are due until then are not limited.
-    suspect_until: UnixMillis,
     /// How many votes each queue has had blocked since its last grant.
     refusals_in_a_row: BTreeMap<QueueId, usize>,
 }
@@ -89,15 +87,14 @@ impl Votes {
         self.due.first().copied().into_iter().chain(self.next_retry()).min().map(|(at, _)| at)
     }
 
-    /// Voters may have forgotten this node's blocked jobs, or told of their turn in vain.
-    pub(super) fn expect_lost_messages(&mut self, now: UnixMillis) {
-        self.suspect_until = now + LONGEST_PAUSE;
+    /// Voters may have forgotten this node's blocked jobs, or told of their turn in vain. Their next retry is not limited.
+    pub(super) fn expect_lost_messages(&mut self) {
+        self.due.append(&mut self.retries);
     }
 
     fn next_retry(&self) -> Option<(UnixMillis, u64)> {
         let ((due, token), (period_end, retries)) = (*self.retries.first()?, self.period);
-        let must_wait = retries >= RETRIES_PER_PERIOD && due > self.suspect_until;
-        Some((if must_wait { due.max(period_end) } else { due }, token))
+        Some((if retries >= RETRIES_PER_PERIOD { due.max(period_end) } else { due }, token))
     }
 
     /// The token of a vote that is due. The caller removes the vote.
@@ -117,7 +114,7 @@ impl Votes {
 
     fn remove(&mut self, token: u64) -> Option<Vote> {
         let vote = self.by_token.remove(&token)?;
-        self.timers(&vote).remove(&(vote.due, token));
+        _ = self.due.remove(&(vote.due, token)) || self.retries.remove(&(vote.due, token));
         Some(vote)
     }
 }

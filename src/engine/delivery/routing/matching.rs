@@ -118,7 +118,7 @@ impl Delivery {
         }
     }
 
-    /// Says something to the coordinator of a queue; if it was said before in vain, to one of the next nodes as well.
+    /// Says something to the coordinator of a queue; if that is silent or it was said before in vain, to one of the next nodes as well.
     fn tell_coordinator(
         &mut self,
         store: &mut Store,
@@ -132,11 +132,11 @@ impl Delivery {
             Say::Withdraw(jobs) => Matching::Withdraw { jobs },
             Say::Offer(jobs) => Matching::Offer { jobs },
         };
-        let home = store.coordinator(name);
-        for place in home.into_iter().chain(store.further_place(name, rank)) {
+        let (home, now) = (store.coordinator(name), store.rt.now);
+        let is_silent = home.is_some_and(|home| !store.coordinators.takes_part(&store.nodes, &home, now));
+        for place in home.into_iter().chain(store.further_place(name, rank.max(is_silent.into()))) {
             self.say_about(store, place, name, word, out);
         }
-        let now = store.rt.now;
         if let Some(queue) = store.queues.queue_mut(name) {
             queue.traffic_mut(now).demand.told = home;
         }
@@ -226,7 +226,7 @@ impl Delivery {
                 .traffic_mut(now)
                 .demand
                 .directory
-                .next_pair(now, |node| store.coordinators.takes_part(&store.nodes, node))
+                .next_pair(now, |node| store.coordinators.takes_part(&store.nodes, node, now))
         {
             let call = Matching::Call { node: pair.seeker, jobs: pair.jobs, is_poll: false };
             if !self.say_about(store, pair.holder, name, call, out) {
@@ -243,7 +243,9 @@ impl Delivery {
     fn call_for_poll(&mut self, store: &mut Store, node: NodeId, name: QueueId, out: &mut Effects) {
         let now = store.rt.now;
         while let Some(queue) = store.queues.queue_mut(name)
-            && let Some(holder) = queue.traffic_mut(now).demand.directory.take_for_poll(node, now)
+            && let Some(holder) = queue.traffic_mut(now).demand.directory.take_for_poll(now, |holder| {
+                *holder != node && store.coordinators.takes_part(&store.nodes, holder, now)
+            })
         {
             if self.say_about(store, holder, name, Matching::Call { node, jobs: 1, is_poll: true }, out) {
                 return;
@@ -272,17 +274,20 @@ impl Delivery {
             return;
         }
         // One that is just back may not have said yet that it understands all that comes with a job.
-        let able = store.coordinators.peers();
-        let receiver = store.nodes.find_member(&node).filter(|node| able.contains(*node));
+        let is_able = store.coordinators.takes_part(&store.nodes, &node, now);
+        let receiver = store.nodes.find_member(&node).filter(|_| is_able);
         let mut going = 0;
+        let demand = &mut store.queues.queue_mut(name).expect("it was found above").traffic_mut(now).demand;
         if let Some(receiver) = receiver {
-            let queue = store.queues.queue_mut(name).expect("it was found above");
-            going = queue.traffic_mut(now).demand.called(jobs, len, is_poll, now);
+            going = demand.called(jobs, len, is_poll, now);
             if going > 0 {
                 self.give_away(store, name, receiver, going as usize, out);
             }
+        } else {
+            // The jobs are offered again, and the other node repeats its own request.
+            demand.called(jobs, 0, is_poll, now);
         }
-        if going < jobs && node != store.nodes.me() {
+        if going < jobs && node != store.nodes.me() && (is_able || is_poll) {
             self.say_about(store, from, name, Matching::Missing { node, jobs: jobs - going, is_poll }, out);
         }
         store.ready.push(name);
@@ -323,21 +328,14 @@ impl Delivery {
         }
     }
 
-    /// These members may have taken this node for a stranger, and ignored its words. If one of them is the coordinator of the
-    /// queue in a slot, the queue does not wait for its next repetition.
-    pub(super) fn remind_coordinator(
-        &mut self,
-        store: &mut Store,
-        slot: usize,
-        nodes: NodeSet,
-        out: &mut Effects,
-    ) {
+    /// Members are back. They may have ignored this node's words, or been paired with it in vain. So the queue in a slot does not
+    /// wait for its next repetition.
+    pub(super) fn remind_coordinator(&mut self, store: &mut Store, slot: usize, out: &mut Effects) {
         let Some((name, _)) = store.queues.slot(slot) else { return };
         let Some(traffic) = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) else {
             return;
         };
-        let told = traffic.demand.told.and_then(|id| store.nodes.find_member(&id));
-        if told.is_some_and(|node| nodes.contains(node)) && traffic.demand.repeats_late(store.rt.now) {
+        if traffic.demand.repeats_late(store.rt.now) {
             traffic.demand.begin_anew();
             self.balance(store, name, out);
         }

@@ -1,4 +1,5 @@
 //! How jobs reach workers that wait at other nodes.
 
 pub(crate) mod matching;
+mod pulling;
 pub(crate) mod transfer;

@@ -2,24 +2,17 @@
 //! they know no coordinators (`matching.rs`): all of them rarely, those that lately had jobs often. Nodes of version
 //! 0.1.0 ask in the same way. They are told by HAVEJOBS when there are jobs after all, and ask again at once.
 //!
-//! A node that gives a job away stays one of its holders, and the one that takes it becomes one. A node that has a copy
-//! already gets only the job's ID: TAKEJOBS.
+//! `replication/ownership/transfer.rs` hands the jobs over.
 
+use crate::bus::MAX_JOBS;
 use crate::bus::internal::Message;
-use crate::bus::{Features, MAX_JOBS, Notice};
-use crate::engine::api::effect::{Effects, Outgoing};
-use crate::engine::api::request::states::JobState;
+use crate::engine::api::effect::Effects;
 use crate::engine::delivery::Delivery;
-use crate::engine::replication::{Replicator, ack, arbitration, cancel, copy, release};
-use crate::engine::runtime::event::Event;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::replication::ownership::transfer;
+use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
-use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::lifecycle::due::pause_left;
-use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::discipline::Taker;
-use crate::types::{ExpBackoff, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How many are asked of everybody: the point is to find out who has any.
 const WANTED_OF_ALL: u32 = 1;
@@ -152,7 +145,7 @@ impl Delivery {
         nodes: NodeSet,
         out: &mut Effects,
     ) {
-        self.remind_coordinator(store, slot, nodes, out);
+        self.remind_coordinator(store, slot, out);
         let nodes = nodes.intersection(store.old_members());
         let Some((name, queue)) = store.queues.slot(slot) else { return };
         if !nodes.is_empty() && !store.nodes.is_leaving() && !queue.line.is_empty() {
@@ -170,6 +163,9 @@ impl Delivery {
         count: u32,
         out: &mut Effects,
     ) {
+        if store.nodes.current().contains(sender) {
+            return self.pulled(store, sender, name, count, out);
+        }
         let now = store.rt.now;
         let hears_offers = store.nodes.extended().intersection(store.old_members()).contains(sender);
         let found = store.queues.find_queue(name).map(|(id, _)| id);
@@ -229,19 +225,11 @@ impl Delivery {
         if store.nodes.link_up(to).is_none() || may_lose_extras {
             return;
         }
-        let mark = out.images_mark();
-        let (ids, images, went) = store.deliver_to_node(name, to, count, out);
-        let (now, went) = (store.rt.now, went as u64);
+        let jobs: Vec<_> = std::iter::from_fn(|| store.take_for_node(name)).take(count).collect();
+        self.routing.totals.messages += transfer::send_to_queue(store, &jobs, to, out);
+        let (now, went) = (store.rt.now, jobs.len() as u64);
         store.queues.open(name, now).traffic_mut(now).demand.moved.went += went;
         self.routing.totals.went += went;
-        if !ids.is_empty() {
-            self.routing.totals.messages += 1;
-            store.nodes.send(to, Outgoing::Other(Box::new(Message::TakeJobs { jobs: ids })), out);
-        }
-        if images > 0 {
-            self.routing.totals.messages += 1;
-            store.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
-        }
     }
 
     /// HAVEJOBS: jobs wait at another node that was asked in vain.
@@ -259,196 +247,23 @@ impl Delivery {
         }
     }
 
-    /// YOURJOBS: jobs for the consumers here.
-    pub(crate) fn your_jobs(
+    /// A job that was created then has come from the queue of another node.
+    pub(crate) fn job_arrived(
         &mut self,
         store: &mut Store,
-        replicator: &mut Replicator,
-        sender: NodeIndex,
-        jobs: Vec<JobImage<'_>>,
-        out: &mut Effects,
+        name: QueueId,
+        created: UnixMillis,
+        from: NodeIndex,
     ) {
-        for image in jobs {
-            self.import(store, replicator, sender, image, out);
-        }
-    }
-
-    /// TAKEJOBS: jobs for the consumers here, of which this node has confirmed copies.
-    pub(crate) fn take_jobs(
-        &mut self,
-        store: &mut Store,
-        sender: NodeIndex,
-        jobs: &[JobId],
-        out: &mut Effects,
-    ) {
-        let mut lacking = Vec::new();
-        for id in jobs.iter().copied() {
-            match store.jobs.find(&id) {
-                Some(index) if store.is_purged(&store.jobs[index]) => {
-                    cancel::refuse_purged(store, sender, id, out)
-                }
-                Some(index) => _ = self.queue_import(store, sender, index, out),
-                None if store.recently_removed.contains(&id, store.rt.now) => {
-                    ack::answer_for_the_gone(store, sender, id, out)
-                }
-                None => lacking.push(id),
-            }
-        }
-        if !lacking.is_empty() && store.nodes.those_with(Features::SKIPS).contains(sender) {
-            store.nodes.send(sender, Outgoing::Other(Box::new(Message::LackJobs { jobs: lacking })), out);
-        }
-    }
-
-    /// Another node has given up an at-most-once job, of which this node keeps a reserved replica.
-    pub(crate) fn job_released(
-        &mut self,
-        store: &mut Store,
-        sender: NodeIndex,
-        id: JobId,
-        delay: Millis,
-        out: &mut Effects,
-    ) {
-        let Some(index) = release::take_release(store, sender, id, out) else { return };
-        if delay == Millis(0) && !store.stands_apart(index) {
-            self.queue_import(store, sender, index, out);
-        } else {
-            arbitration::enqueue_message(store, sender, id, Span32::new(delay), out);
-        }
-    }
-
-    fn import(
-        &mut self,
-        store: &mut Store,
-        replicator: &mut Replicator,
-        sender: NodeIndex,
-        image: JobImage<'_>,
-        out: &mut Effects,
-    ) {
-        let id = image.id;
-        if image.expires_at <= store.rt.now {
-            return;
-        }
-        let name = store.queues.find(&image.queue);
-        if store.is_image_purged(&image, name) {
-            return cancel::refuse_purged(store, sender, id, out);
-        }
-        let index = match store.jobs.find(&id) {
-            None if store.recently_removed.contains(&id, store.rt.now) => {
-                return ack::answer_for_the_gone(store, sender, id, out);
-            }
-            None => {
-                let index = store.take_copy(image, None);
-                replicator.recall_takers(store, index);
-                store.wake_in_time(index);
-                store.confirm_replicas(index, NodeSet::only(sender));
-                tracing::debug!(job = %id, "imported");
-                index
-            }
-            Some(index) => {
-                copy::learn_holders(store, index, &image.nodes, out);
-                store.merge_failures(index, &image.extras);
-                let job = &store.jobs[index];
-                if image.nacks < job.nacks
-                    && job.state() == JobState::Active
-                    && pause_left(job, store.rt.now).is_some()
-                {
-                    // A late NACK has asked for a pause while this message waited for the sender's disk.
-                    return;
-                }
-                index
-            }
-        };
-        if self.queue_import(store, sender, index, out) {
-            announce_holder(store, index, sender, out);
-        }
-    }
-
-    /// Queues a job that another node has handed over. False if the job is queued, with a worker, or over.
-    fn queue_import(
-        &mut self,
-        store: &mut Store,
-        sender: NodeIndex,
-        index: JobIndex,
-        out: &mut Effects,
-    ) -> bool {
-        // Acknowledged is final.
-        if store.jobs[index].phase == Phase::Ended {
-            ack::tell_of_ack(store, sender, index, out);
-            return false;
-        }
-        if store.jobs[index].is_at_most_once() {
-            // It has forgotten it, and names itself still.
-            store.remove_holders(index, NodeSet::only(sender));
-        } else {
-            store.add_holders(index, NodeSet::only(sender));
-        }
-        let job = &mut store.jobs[index];
-        if job.phase == Phase::Replicating || job.phase == Phase::Queued {
-            return false;
-        }
-        if job.is_leased(store.rt.now) {
-            // A worker here has it; the sender did not know.
-            store.tell_leased(NodeSet::only(sender), index, out);
-            return false;
-        }
-        // It only changes its queue: nothing to announce.
-        job.flags.remove(JobFlags::ANNOUNCED);
-        if job.phase.is_parked() {
-            store.is_queued_elsewhere(index);
-            store.release_reserved(index);
-        }
-        if !store.queue(index, Cause::Moved, out) {
-            return false;
-        }
-        let (name, created) = (store.jobs[index].queue, store.jobs[index].ctime.millis());
-        if store.policy(name).is_topic() {
-            store.emit(Event::ImportedIntoTopic(store.jobs[index].id));
-        }
         let now = store.rt.now;
-        let traffic = store.queues.open(name, now).traffic_mut(now);
-        traffic.add_provider(sender, now);
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        let traffic = queue.traffic_mut(now);
+        traffic.add_provider(from, now);
         traffic.count_import(now);
+        traffic.pulls.job_came();
         if let Some(took) = traffic.demand.job_came(created, now) {
             self.routing.note_fetch(took);
         }
         self.routing.totals.came += 1;
-        true
-    }
-}
-
-/// LACKJOBS: a node that was handed these jobs by their IDs has no copies of them.
-pub(crate) fn lack_jobs(store: &mut Store, sender: NodeIndex, jobs: &[JobId], out: &mut Effects) {
-    for id in jobs {
-        let Some(index) = store.jobs.find(id) else { continue };
-        let job = &store.jobs[index];
-        let is_busy = job.is_in_flight() || job.phase.is_held() || job.phase.is_parked();
-        if job.state() == JobState::Active
-            && !is_busy
-            && !job.is_at_most_once()
-            && store.takers_of(index).contains(sender)
-        {
-            let mark = out.images_mark();
-            store.deliver_out_of_turn(index, sender, out);
-            store.nodes.send(sender, Outgoing::YourJobs { images: out.images_since(mark) }, out);
-        }
-    }
-}
-
-/// Tells the other holders that this node is one now, so that acknowledgements and warnings reach it too. RC1 understands
-/// WILLQUEUE as that; and only RC1 has not noted it when it sent the job.
-fn announce_holder(store: &mut Store, index: JobIndex, sender: NodeIndex, out: &mut Effects) {
-    let job: &Job = &store.jobs[index];
-    let (id, mut others) = (job.id, job.holders().without(NodeSet::only(NodeIndex::MYSELF)));
-    if job.is_at_most_once() {
-        // There are no others.
-        return;
-    }
-    let extended = store.nodes.extended();
-    store.tell_all(others.without(extended), id, Notice::WillQueue, out);
-    others.remove(sender);
-    let me: Vec<NodeId> = vec![store.nodes.me()];
-    let told = others.intersection(extended);
-    if !told.is_empty() {
-        store.nodes.send_all(told, &Message::Holders { job: id, nodes: me.into() }, out);
     }
 }

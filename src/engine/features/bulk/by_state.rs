@@ -299,7 +299,7 @@ fn run_piece(
     let (sieve, mut scan) = (dashboard::sieve(store, &task.search, reads), task.scan);
     let is_wanted = |job: &Job| {
         job.ctime <= task.created_until
-            && !(job.phase.is_held() && handoff::is_replaced(store, &job.id))
+            && !(job.is_held() && handoff::is_replaced(store, &job.id))
             && dashboard::sift(store, &sieve, job).is_some()
             && !store.is_purged(job)
     };
@@ -341,6 +341,12 @@ fn queue_now(
     out: &mut Effects,
 ) -> Result<bool, Refusal> {
     let Some(index) = store.jobs.find(id) else { return Ok(false) };
+    if !store.jobs[index].is_owned()
+        && !store.jobs[index].phase.is_parked()
+        && !replicator.seize(store, index)
+    {
+        return Ok(false);
+    }
     Ok(match store.jobs[index].phase {
         Phase::Queued if is_letter => {
             let home = dead_letter_source(store.jobs.extras(&store.jobs[index])).map(<[u8]>::to_vec);
@@ -351,10 +357,10 @@ fn queue_now(
         | Phase::Suspended
         | Phase::Leased
         | Phase::Standby
-        | Phase::AwaitingFanOut => !is_letter && store.queue(index, Cause::Command, out),
+        | Phase::AwaitingFanOut => !is_letter && store.queue(index, Cause::Command),
         // Only ENQUEUE with the job's ID says that its transaction is committed.
         Phase::Prepared => false,
-        Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Reserved | Phase::Ended => false,
+        Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Ended => false,
     })
 }
 

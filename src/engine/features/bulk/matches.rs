@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use super::moving::{MOST_TASKS, TICK};
 use crate::bus::internal::Message;
-use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::api::effect::Effects;
+use crate::engine::replication::ownership::transfer;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job_scan::JobScan;
@@ -145,9 +146,8 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
         }
         return shipment.matches.is_searching();
     }
-    let mark = out.images_mark();
-    let sent = jobs.into_iter().filter(|job| store.deliver_out_of_turn(*job, to, out)).count();
-    let images = out.images_since(mark);
+    let jobs: Vec<JobIndex> = jobs.into_iter().filter(|job| store.take_out_of_turn(*job)).collect();
+    transfer::send_to_queue(store, &jobs, to, out);
     shipment.next_at = store.rt.now + TICK;
-    sent == 0 || store.nodes.send(to, Outgoing::YourJobs { images }, out)
+    true
 }

@@ -29,7 +29,7 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
 use crate::engine::store::outcomes::successor_of;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, GROUP, LAST_ERROR};
+use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, GROUP, LAST_ERROR, STAYED, STAYS};
 use crate::types::{
     Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
 };
@@ -349,7 +349,7 @@ fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
     let is_quiet = store.nodes.is_alone() || store.rt.now.since(task.last_job_at) >= DONE_AFTER;
     let answering = store.nodes.members().without(store.nodes.unresponsive());
     // Older nodes do not say when they have sent all, and RC1 is not asked for the jobs of a search.
-    let confirming = answering.intersection(store.nodes.those_with(Features::EXTENSIONS));
+    let confirming = answering.without(store.nodes.those_known_without(Features::EXTENSIONS));
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked =
             if task.matches.is_some() { answering.intersection(store.nodes.responsive()) } else { answering };
@@ -401,10 +401,17 @@ pub(crate) fn move_job(
     {
         next.retry = next.extras.number(FIRST_RETRY).map(|retry| Span32::new(Millis(retry)));
         // Elsewhere it may be parked for inspection: it lives no shorter than as a letter, and can still be sent home.
-        next.ttl = (!is_home).then(|| left.max(store.policy_by_name(store.queues.find(to), to).ttl.millis()));
+        next.ttl = Some(left.max(store.policy_by_name(store.queues.find(to), to).ttl.millis()));
         next.extras.remove(DEAD_LETTER);
         if is_home {
-            [LAST_ERROR, FIRST_RETRY, DIED_IN].into_iter().for_each(|tag| next.extras.remove(tag));
+            next.ttl = next.extras.number(FIRST_TTL).map(Millis);
+            // The other bound queues have had their jobs.
+            if next.extras.get(STAYED).is_some() {
+                next.extras.set(STAYS, b"");
+            }
+            [LAST_ERROR, FIRST_RETRY, FIRST_TTL, STAYED, DIED_IN]
+                .into_iter()
+                .for_each(|tag| next.extras.remove(tag));
         } else {
             next.extras.set(DIED_IN, &home);
         }

@@ -24,11 +24,11 @@ use crate::engine::api::spill::Purpose;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::derived::dead_letter_source;
-use crate::engine::store::job::{Job, JobFlags};
-use crate::engine::store::lifecycle::due::pause_left;
+use crate::engine::store::job::Job;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
 use crate::types::extras::{ATTRIBUTES, ENDED_AT, ENDED_IN, Pairs, RESULT};
+use crate::types::ownership::Stage;
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, JobSearch, NodeId, NodeIndex, NodeSet, Piece, Place,
     QueueFigures, Span32, UnixMillis,
@@ -169,9 +169,9 @@ fn piece_of_tallies(store: &Store, cursor: u64) -> Piece<'static> {
     let mut dead: BTreeMap<&[u8], u64> = BTreeMap::new();
     let reachable = store.nodes.responsive();
     let next = store.jobs.scan(cursor, JOBS, |_, job| {
-        let part = part_of(store, job, reachable);
+        let part = part_of(store, job);
         let letter = dead_letter_source(store.jobs.extras(job));
-        if (part.is_some() || letter.is_some()) && is_told_here(store, job, part, reachable) {
+        if (part.is_some() || letter.is_some()) && whereabouts(store, job, reachable).is_some() {
             let tally = tallies.entry(job.queue.0).or_default();
             match part {
                 Some(ActiveJob::Delayed) => tally.delayed += 1,
@@ -204,7 +204,7 @@ fn piece_about(store: &Store, id: JobId, reads: &BodyReads) -> Piece<'static> {
         (_, Some(outcome)) => Some(found_outcome(id, &outcome.extras)),
         (Some(index), None) if store.jobs[index].queue != QueueId::NONE => {
             let job = &store.jobs[index];
-            let part = part_of(store, job, store.nodes.responsive());
+            let part = part_of(store, job);
             let body = reads.whole(job);
             let mut found =
                 found(store, time_of(job, part, store.rt.now), job, &body[..body.len().min(BODY_OF_ONE)]);
@@ -285,29 +285,36 @@ fn piece_of_outcomes(
     Piece { next, matches, jobs: jobs.collect(), queues: row.into_iter().collect() }
 }
 
-/// What an active job waits for. Only its creator has it down as delayed; while that node is away, its copies are.
-fn part_of(store: &Store, job: &Job, reachable: NodeSet) -> Option<ActiveJob> {
-    let part = active_part(job);
-    let is_early = job.state() == JobState::Active
-        && !job.delay.is_zero()
-        && job.end_of_delay(store.rt.now) > store.rt.now;
-    if part.is_some() || !is_early {
-        return part;
-    }
-    let others = job.holders().intersection(reachable);
-    let known = others.iter().chain([NodeIndex::MYSELF]);
-    let has_creator = known.into_iter().any(|node| job.id.is_from(&store.nodes.id(node)));
-    (!has_creator).then_some(ActiveJob::Delayed)
+/// Where a job is, if this node is the one to tell of it: its owner, or the first of the other holders while the owner cannot be
+/// asked.
+fn whereabouts(store: &Store, job: &Job, reachable: NodeSet) -> Option<(JobState, Option<ActiveJob>)> {
+    let has_legacy_holders = !job.holders().intersection(store.nodes.legacy()).is_empty();
+    let is_told_here = match job.owner() {
+        _ if job.phase == Phase::Ended => false,
+        // Legacy nodes leave a job in backoff to the first holder.
+        _ if job.is_held() && has_legacy_holders => store.acts_for_holders(job, reachable),
+        Some(NodeIndex::MYSELF) => true,
+        owner => {
+            !job.is_at_most_once()
+                && !owner.is_some_and(|owner| reachable.contains(owner))
+                && store.acts_for_holders(job, reachable)
+        }
+    };
+    let is_waiting =
+        job.stage() == Stage::Waiting && job.has_announcing_owner() && job.phase == Phase::Standby;
+    let place = (if is_waiting { JobState::Queued } else { job.state() }, part_of(store, job));
+    (is_told_here && place != (JobState::Active, None)).then_some(place)
 }
 
-/// Whether this node tells of a job that others may know as well. Those that have it in their queue, or gave it to a worker,
-/// do so; while nobody has, the first of those that can be asked.
-fn is_told_here(store: &Store, job: &Job, part: Option<ActiveJob>, reachable: NodeSet) -> bool {
-    match (job.state(), part) {
-        (JobState::Queued | JobState::WaitReplication, _) | (_, Some(ActiveJob::Working)) => true,
-        (JobState::Active, Some(ActiveJob::Delayed)) if !job.flags.contains(JobFlags::ANNOUNCED) => true,
-        (JobState::Active, Some(_)) => !job.is_shared() || store.acts_for_holders(job, reachable),
-        (JobState::Active, None) | (JobState::Acked, _) => false,
+/// What an active job waits for, here or at its owner.
+fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
+    match job.stage() {
+        _ if job.is_owned() || job.state() != JobState::Active => active_part(job),
+        Stage::Leased => Some(ActiveJob::Working),
+        Stage::Delayed | Stage::Prepared if !job.delay.is_zero() && job.requeue_at > store.rt.now => {
+            Some(ActiveJob::Delayed)
+        }
+        _ => active_part(job),
     }
 }
 
@@ -327,7 +334,7 @@ fn has_text(store: &Store, job: &Job, text: &[u8], reads: &BodyReads) -> bool {
 }
 
 fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {
-    let part = part_of(store, job, store.nodes.responsive());
+    let part = part_of(store, job);
     let mut extras = store.jobs.extras(job).to_static();
     extras.remove(RESULT);
     let image = JobImage {
@@ -365,16 +372,9 @@ pub(crate) fn sift(store: &Store, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime>
     if sieve.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
         return None;
     }
-    // After a restart, a job that was queued here returns to its queue within seconds.
-    let is_restored = job.phase == Phase::Standby && store.is_restored(job);
-    let (state, part) = if is_restored {
-        (JobState::Queued, None)
-    } else {
-        (job.state(), part_of(store, job, sieve.reachable))
-    };
+    let (state, part) = whereabouts(store, job, sieve.reachable)?;
     let is_found = sieve.states.admits(state, part)
         && sieve.is_kind(dead_letter_source(store.jobs.extras(job)))
-        && (is_restored || is_told_here(store, job, part, sieve.reachable))
         && has_text(store, job, sieve.text, sieve.reads);
     is_found.then(|| time_of(job, part, store.rt.now))
 }
@@ -418,12 +418,10 @@ fn nothing_but(id: JobId) -> JobImage<'static> {
 /// By what a job is sorted: what operators want to see first.
 fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ctime {
     match part {
-        // Holders that leave it to another one to queue the job wait a little longer themselves.
         Some(ActiveJob::Delayed) => Ctime::at(job.end_of_delay(now)),
-        Some(ActiveJob::Retrying) => {
-            Ctime::at(pause_left(job, now).map_or(job.requeue_at, |left| now + left))
+        Some(ActiveJob::Retrying | ActiveJob::Working) if !job.requeue_at.is_never() => {
+            Ctime::at(job.requeue_at)
         }
-        Some(ActiveJob::Working) if !job.requeue_at.is_never() => Ctime::at(job.requeue_at),
         // As queues have them.
         _ => job.ctime,
     }

@@ -121,7 +121,11 @@ impl Questions {
         out: &mut Effects,
     ) {
         if let Some(name) = queue {
-            let found = store.queues.find_queue(name).map(|(id, queue)| figures_of(store, id, queue));
+            // A queue whose jobs are all delayed is only a name so far.
+            let found = store.queues.find(name).map(|id| match store.queues.queue(id) {
+                Some(queue) => figures_of(store, id, queue),
+                None => figures_of(store, id, &Queue::new(Default::default(), store.rt.now)),
+            });
             return self.send_figures(store, sender, question, (found.into_iter().collect(), true), out);
         }
         self.deferred.push_back(PageRequest { node: store.nodes.id(sender), question, after, count });

@@ -118,14 +118,17 @@ const OUTCOMES: u64 = 1 << 62;
 
 /// What an active job waits for, if this node knows it. A copy of a job that another node takes care of waits for nothing.
 pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
+    if !job.is_owned() && job.phase != Phase::Replicating {
+        // Without counts, it is a committed job's delay as a legacy node announces it, or a hand-off.
+        return (job.is_held() && (job.nacks, job.additional_deliveries) != (0, 0))
+            .then_some(ActiveJob::Retrying);
+    }
     let is_delayed = !job.delay.is_zero() && !job.flags.contains(JobFlags::ANNOUNCED);
     match job.phase {
         Phase::Leased => Some(ActiveJob::Working),
         Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
             Some(ActiveJob::Delayed)
         }
-        // Another holder has announced a committed job's delay, or a hand-off.
-        Phase::BackingOff if job.nacks == 0 && job.additional_deliveries == 0 => None,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Some(ActiveJob::Retrying),
         Phase::Replicating
         | Phase::Queued
@@ -133,8 +136,7 @@ pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
         | Phase::Standby
         | Phase::Delayed
         | Phase::Prepared
-        | Phase::AwaitingFanOut
-        | Phase::Reserved => None,
+        | Phase::AwaitingFanOut => None,
     }
 }
 

@@ -174,10 +174,11 @@ impl Schedules {
             return self.plan_schedule(store, name, acts_at.min(now + LOOK_AGAIN));
         }
         let last = plan.timing.last_until(due, now);
-        if plan.missed == Missed::Skip && now.since(last) > IN_TIME.max(Millis(4 * timeout.0)) {
+        let is_missed = |time| now.since(time) > IN_TIME.max(Millis(4 * timeout.0));
+        if plan.missed == Missed::Skip && is_missed(last) {
             return self.schedule_ran(store, name, last, None, out);
         }
-        let time = if plan.missed == Missed::All { due } else { last };
+        let time = if plan.missed == Missed::All || !is_missed(due) { due } else { last };
         self.plan_schedule(store, name, now + COPIES_TIME + LOOK_AGAIN);
         self.add_for_schedule(store, replicator, searches, name, time, out);
     }

@@ -21,20 +21,19 @@ use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::AddJob;
 use crate::engine::features::bulk::moving;
-use crate::engine::replication::{Replicator, repair};
+use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
-use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::Cause;
-use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::memory::bodies::SHARED_FROM;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
-use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, Span32, UnixMillis};
+use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, NodeIndex, Span32, UnixMillis};
 
 /// How many jobs that missed a binding one piece of the pass hands off.
 const MOST_AT_ONCE: usize = 200;
@@ -89,12 +88,9 @@ impl MissedBindings {
             let is_settled = match store.jobs[index].phase {
                 Phase::Queued => enter_topic_again(store, replicator, index, out),
                 // Its timer or its commit sees to it.
-                Phase::Delayed
-                | Phase::Standby
-                | Phase::Prepared
-                | Phase::BackingOff
-                | Phase::Suspended
-                | Phase::Reserved => true,
+                Phase::Delayed | Phase::Standby | Phase::Prepared | Phase::BackingOff | Phase::Suspended => {
+                    true
+                }
                 Phase::Leased | Phase::HandingOff | Phase::AwaitingFanOut | Phase::Ended => true,
                 Phase::Replicating => false,
             };
@@ -107,54 +103,52 @@ impl MissedBindings {
 
 /// A job for a topic is due.
 pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    // Otherwise the others may be about to do the same.
-    let is_first = !store.jobs[index].flags.contains(JobFlags::ANNOUNCED);
-    let jobs = make_bound_jobs(store, replicator, index);
+    // After a takeover the former owner may have made the same jobs.
+    let is_first = store.jobs[index].term() == 0;
+    let jobs = make_bound_jobs(store, replicator, index, None);
     // They make their replicas when they hear of this, and only then know the jobs that are queued.
-    replicator.ack_known(store, index, EndReason::Distributed, out);
+    replicator.end_known(store, index, EndReason::Distributed, out);
     for job in jobs {
-        if !is_first {
-            store.jobs[job].flags.insert(JobFlags::ANNOUNCED);
-        }
-        if store.jobs[job].lacks_copies() {
+        let (holders, lacks_copies) = (store.jobs[job].holders(), store.jobs[job].lacks_copies());
+        store.queue(job, Cause::First);
+        if lacks_copies {
             replicator.verify_copies_later(store, job);
-        } else if store.jobs[job].holders().len() > u32::from(store.jobs[job].replicate) {
-            // More nodes were asked for the parent than it needed, so some may have refused it.
-            repair::probe_holders(store, job, out);
         }
-        store.queue(job, Cause::First, out);
+        // More nodes may have been asked for the parent than it needed, and one that has refused it says so now.
+        if !is_first || holders.len() > u32::from(store.jobs[job].replicate) {
+            ownership::report(store, holders, job);
+        }
     }
 }
 
-/// Whether this is a prepared job for a topic.
-pub(crate) fn awaits_commit(store: &Store, id: &JobId) -> bool {
-    store
-        .jobs
-        .find(id)
-        .map(|index| &store.jobs[index])
-        .is_some_and(|job| job.phase == Phase::Prepared && store.jobs.extras(job).get(TARGETS).is_some())
-}
-
-/// Another node says that it has done this job. If it is one for a topic, this node makes its replicas of the bound jobs.
+/// A holder has fanned this job out. This node makes its replicas of the bound jobs.
 #[cold]
 #[inline(never)]
-pub(crate) fn replicate_fan_out(store: &mut Store, replicator: &Replicator, id: &JobId) {
+pub(crate) fn replicate_fan_out(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    sender: NodeIndex,
+    id: &JobId,
+) {
     let Some(index) = store.jobs.find(id) else { return };
-    let jobs = make_bound_jobs(store, replicator, index);
+    let jobs = make_bound_jobs(store, replicator, index, Some(sender));
     store.rt.effort.add_jobs(jobs.len());
     for job in jobs {
-        store.jobs[job].flags.insert(JobFlags::ANNOUNCED);
-        store.set_due(job, Due::Copied(Millis(0)));
+        store.begin_as_replica(job, Some(sender), store.nodes.current().contains(sender));
+        replicator.watch(store, job);
     }
 }
 
-/// Makes a job for each queue that gets one, unless there is one, or was. The caller says what they wait for.
-fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) -> Vec<JobIndex> {
+/// Makes a job for each queue that gets one, unless there is one, or was. `sender` has made them first. The caller says what they wait for.
+fn make_bound_jobs(
+    store: &mut Store,
+    replicator: &Replicator,
+    index: JobIndex,
+    sender: Option<NodeIndex>,
+) -> Vec<JobIndex> {
     let job = &store.jobs[index];
     let Some(targets) = store.jobs.extras(job).get(TARGETS).map(<[u8]>::to_vec) else { return Vec::new() };
     let parent = job.id;
-    store.note_end_reason(&parent, EndReason::Distributed);
-    let job = &store.jobs[index];
     let ttls = store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
     let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
     let extras = store.jobs.extras(job).for_another_job();
@@ -165,8 +159,16 @@ fn make_bound_jobs(store: &mut Store, replicator: &Replicator, index: JobIndex) 
     let (confirmed, left) = (job.replicas.confirmed(), job.expires_at.since(store.rt.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();
     let (mut jobs, mut last_retry) = (Vec::new(), (&b""[..], None));
-    let with_id = |(queue, retry)| (parent.derive(Derivation::Topic, queue), queue, retry);
-    let targets: Vec<Target<'_>> = Pairs::new(&targets).map(with_id).collect();
+    // Only the owner makes the job of a queue with `retry 0`, and only if no owner before it can have done so.
+    let (once, is_first) =
+        (Span32::ZERO.show(), job.is_owned() && sender.is_none() && !job.may_have_fanned_out());
+    let with_id = |(queue, retry)| match parent.derive(Derivation::Topic, queue) {
+        id if retry == &once[..] && id.is_at_least_once() => {
+            is_first.then(|| (id.at_most_once(), queue, retry))
+        }
+        id => Some((id, queue, retry)),
+    };
+    let targets: Vec<Target<'_>> = Pairs::new(&targets).filter_map(with_id).collect();
     for (number, &(id, queue, retry)) in targets.iter().enumerate() {
         if number % PREFETCHED == 0 && targets.len() > 8 * PREFETCHED {
             prefetch(store, &targets[number..targets.len().min(number + PREFETCHED)]);

@@ -5,7 +5,6 @@ use rand::Rng as _;
 use super::Cause;
 use super::due::Due;
 use crate::engine::api::body::JobBody;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::request::Replication;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -14,8 +13,8 @@ use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::replica_set::ReplicaSet;
 use crate::engine::store::tag_set::TagSet;
-use crate::types::extras::{GROUP, KEEP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW};
-use crate::types::{Ctime, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
+use crate::types::extras::{GROUP, KEEP, OWNERSHIP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW};
+use crate::types::{Ctime, EndReason, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 
 /// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
 /// the job may be made, and has found its queue.
@@ -108,23 +107,17 @@ impl Store {
     }
 
     /// Queues a job that is new here, now or when its delay is over.
-    pub(crate) fn start(&mut self, index: JobIndex, out: &mut Effects) {
+    pub(crate) fn start(&mut self, index: JobIndex) {
         if self.jobs[index].delay.is_zero() {
-            self.queue(index, Cause::First, out);
+            self.queue(index, Cause::First);
         } else {
             self.set_due(index, Due::Delayed);
         }
     }
 
     /// Takes a job that came from elsewhere into the table, active and without a time, not even for its end: the
-    /// caller sees to it that it is looked at. This node is one of its holders, and believes that the others named have
+    /// caller sees to it that it is looked at. This node is one of its holders, and believes that the `others` have
     /// their copies. `name` is that of its queue if it was found.
-    pub(crate) fn take_copy(&mut self, image: JobImage<'_>, name: Option<QueueId>) -> JobIndex {
-        let others = self.rows_of(&image.nodes);
-        self.take_copy_of(image, name, others)
-    }
-
-    /// The same if it is known which other nodes hold the job.
     pub(crate) fn take_copy_of(
         &mut self,
         image: JobImage<'_>,
@@ -141,6 +134,7 @@ impl Store {
         if !extras.is_empty() {
             // A reference has no meaning here, and would be taken for one of this node's after a restart.
             extras.remove(SPILLED);
+            extras.remove(OWNERSHIP);
             self.jobs.set_extras(index, extras);
             self.hold_group_places(index);
             self.reserve_memory_for(index);
@@ -151,13 +145,19 @@ impl Store {
     }
 
     /// Remembers for so long that a job is acknowledged of which this node knows no more than its ID.
-    pub(crate) fn remember_unknown_ack(&mut self, id: JobId, life: Millis) -> JobIndex {
+    pub(crate) fn remember_unknown_ack(
+        &mut self,
+        id: JobId,
+        why: Option<EndReason>,
+        life: Millis,
+    ) -> JobIndex {
         let index = self.jobs.insert(Job {
             phase: Phase::Ended,
             expires_at: self.rt.now + life,
             replicas: ReplicaSet::new(NodeSet::EMPTY, NodeSet::only(NodeIndex::MYSELF)),
             ..Job::new(id, Ctime::at(self.rt.now), QueueId::NONE, JobBody::copied(b""))
         });
+        self.jobs[index].set_end_reason(why);
         self.account_for(index);
         index
     }

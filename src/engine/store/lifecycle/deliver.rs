@@ -4,20 +4,20 @@
 
 use super::Cause;
 use super::due::Due;
-use crate::bus::{Counts, Features};
+use crate::bus::Counts;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::HandedJob;
-use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::{JobFlags, SHORTEST_PATIENCE};
 use crate::engine::store::journal::Change;
+use crate::engine::store::lifecycle::ownership::Todo;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::discipline::Taker;
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
+use crate::types::Millis;
 
-/// How long an at-most-once job waits for the node that it is handed to.
-const RESERVATION_TIMEOUT: Millis = Millis(2000);
+/// How long a lease lasts before the other holders are told of it.
+const SILENT_LEASE: Millis = Millis(1000);
 /// How long a job waits whose body could not be read.
 const UNREAD_PAUSE: Millis = Millis(1000);
 /// How many at-most-once jobs one fetch sets aside while the disk fails.
@@ -33,37 +33,16 @@ impl Store {
         true
     }
 
-    /// Hands up to `count` jobs of a queue to another node. Returns the IDs of the first jobs, as long as that node has
-    /// their copies, the number of the jobs that go to the images of `out`, and the number of all.
-    pub(crate) fn deliver_to_node(
-        &mut self,
-        queue: QueueId,
-        to: NodeIndex,
-        count: usize,
-        out: &mut Effects,
-    ) -> (Vec<JobId>, usize, usize) {
-        let takes_ids = self.coordinators.side().contains(to);
-        let (mut ids, mut images, mut all) = (Vec::new(), 0, 0);
-        while all < count
-            && let Some(index) = self.claim(queue, Taker::Node)
-        {
-            let job = &self.jobs[index];
-            all += 1;
-            if takes_ids && images == 0 && job.is_known_in_full_at(to) {
-                ids.push(job.id);
-                self.set_state(index, Phase::Standby);
-                self.watch_from_afar(index);
-            } else {
-                images += usize::from(self.hand_to_node(index, to, out));
-            }
-        }
-        (ids, images, all)
+    /// Takes the next job of a queue out for another node. The caller hands it over in the same step.
+    pub(crate) fn take_for_node(&mut self, queue: QueueId) -> Option<JobIndex> {
+        let index = self.claim(queue, Taker::Node)?;
+        self.set_state(index, Phase::Standby);
+        Some(index)
     }
 
-    /// Hands a job that waits to another node, whatever its place in its queue. True if it went to the images of `out`.
-    pub(crate) fn deliver_out_of_turn(&mut self, job: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
-        self.take_out_of_queue(job);
-        !self.suspend_if_unrecordable(job) && self.hand_to_node(job, to, out)
+    /// The same for a job that waits, whatever its place in its queue. False if it must stay here for now.
+    pub(crate) fn take_out_of_turn(&mut self, job: JobIndex) -> bool {
+        self.take_out_of_queue(job) && !self.suspend_if_unrecordable(job)
     }
 
     /// Takes the next job out of its queue.
@@ -119,17 +98,27 @@ impl Store {
         let job = &mut self.jobs[index];
         job.flags.insert(JobFlags::DELIVERED);
         if !job.is_at_most_once() {
-            if job.has_extras() {
-                self.count_delivery(index, out);
-            }
+            let is_counted = job.has_extras() && self.count_delivery(index);
             self.set_due(index, Due::Leased(lease));
-            if lease.is_some() {
-                self.tell_long_lease(self.jobs[index].holders(), index, out);
+            if self.jobs[index].is_shared() {
+                self.plan_lease_announcement(index, lease, is_counted);
             }
         }
         let job = &self.jobs[index];
         let counters = (job.nacks, job.additional_deliveries);
         out.add_row(job.id, self.queues.name(job.queue), &job.body, counters, self.jobs.extras_at(index));
+    }
+
+    /// Most jobs end before their lease is announced. The other holders must know at once of one that outlasts the retry time,
+    /// and of a delivery that counts against a limit.
+    #[inline]
+    fn plan_lease_announcement(&mut self, index: JobIndex, lease: Option<Millis>, is_counted: bool) {
+        if is_counted || lease.is_some_and(|lease| lease > self.jobs[index].patience()) {
+            return self.announce(index, Counts::NONE);
+        }
+        self.next_step(index);
+        self.jobs[index].set_todo(Todo::Announce, true);
+        self.wake_by(index, self.rt.now + SILENT_LEASE);
     }
 
     /// The job of a delivery, unless something has happened to it since.
@@ -148,70 +137,38 @@ impl Store {
         let lease = job.retry.millis().max(SHORTEST_PATIENCE);
         if !job.is_at_most_once() && job.requeue_at < self.rt.now + lease {
             self.set_due(index, Due::Leased(Some(lease)));
+            self.plan_lease_announcement(index, None, false);
         }
     }
 
-    fn undo_delivery(&mut self, handed: &HandedJob, out: &mut Effects) -> Option<JobIndex> {
+    fn undo_delivery(&mut self, handed: &HandedJob) -> Option<JobIndex> {
         let index = self.still_handed(handed)?;
         if self.jobs[index].is_at_most_once() {
             self.jobs[index].flags.remove(JobFlags::DELIVERED);
         } else {
-            self.uncount_delivery(index, out);
+            self.uncount_delivery(index);
         }
         Some(index)
     }
 
     /// The body of a job could not be read for its worker. The delivery does not count, and the job waits a moment: at the head
     /// of its queue it would hold up all others.
-    pub(crate) fn postpone_unread(&mut self, handed: &HandedJob, out: &mut Effects) {
-        if let Some(index) = self.undo_delivery(handed, out) {
+    pub(crate) fn postpone_unread(&mut self, handed: &HandedJob) {
+        if let Some(index) = self.undo_delivery(handed) {
             self.set_due(index, Due::HeldBack(UNREAD_PAUSE));
             self.mark_changed(index, Change::Standing);
-            self.tell_that_held_to(self.jobs[index].holders(), index, UNREAD_PAUSE, Counts::NONE, out);
+            self.announce(index, Counts::NONE);
         }
     }
 
     /// A job did not reach the worker that it was handed to: it goes back to its place in its queue, and the delivery does
     /// not count. Unless something has happened to it since.
-    pub(crate) fn take_back(&mut self, handed: &HandedJob, out: &mut Effects) {
-        let Some(index) = self.undo_delivery(handed, out) else { return };
+    pub(crate) fn take_back(&mut self, handed: &HandedJob) {
+        let Some(index) = self.undo_delivery(handed) else { return };
         let name = self.jobs[index].queue;
         if self.enter_queue(index, Cause::Moved) {
             self.ready.push(name);
         }
-        if self.jobs[index].is_shared() {
-            self.tell_that_queued(index, Counts::NONE, out);
-        }
-    }
-
-    /// The job will be in the other node's queue. This node's copy only takes care that it is not forgotten; of an
-    /// at-most-once job there must be no copy. True if the job went to the images of `out`.
-    fn hand_to_node(&mut self, index: JobIndex, node: NodeIndex, out: &mut Effects) -> bool {
-        self.set_state(index, Phase::Standby);
-        self.add_holders(index, NodeSet::only(node));
-        let is_at_most_once = self.jobs[index].is_at_most_once();
-        if is_at_most_once && self.nodes.those_with(Features::EXTENSIONS).contains(node) {
-            // It goes in two phases, and is queued here again if the first one fails.
-            self.set_due(index, Due::In(RESERVATION_TIMEOUT));
-            self.jobs[index].flags.remove(JobFlags::ANNOUNCED);
-            self.jobs[index].flags.insert(JobFlags::HANDED_ON);
-            self.emit(Event::ReservationWanted { job: self.jobs[index].id, node });
-            return false;
-        }
-        self.image_of(index, Span32::ZERO, out);
-        if is_at_most_once {
-            self.drop_record(index);
-        } else {
-            self.watch_from_afar(index);
-        }
-        true
-    }
-
-    /// Another node queues the job now. This node queues it again if it hears nothing more of it.
-    fn watch_from_afar(&mut self, index: JobIndex) {
-        self.jobs[index].flags.insert(JobFlags::ANNOUNCED);
-        self.claims.set_restored(index, false);
-        self.set_due(index, Due::Restarted);
-        self.jobs[index].flags.insert(JobFlags::HANDED_ON);
+        self.announce(index, Counts::NONE);
     }
 }

@@ -12,7 +12,7 @@ use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::phase::Phase;
-use crate::types::{EndReason, Ended, Extras, UnixMillis};
+use crate::types::{EndReason, Ended, Extras, JobId, UnixMillis};
 
 impl Store {
     /// How many jobs have ended on this node since it was started, by reason.
@@ -20,20 +20,39 @@ impl Store {
         self.ended
     }
 
-    /// Marks a job as done; there is no way back. False if it was known to be done.
+    /// Marks a job as over; there is no way back. False if that was known.
     pub(crate) fn acknowledge(&mut self, index: JobIndex, why: EndReason) -> bool {
         self.count_end(index, why);
-        let by_worker = match why {
-            // Of a job that was added to a topic it says that it was distributed.
-            EndReason::Acknowledged => !self.jobs[index].phase.is_parked() || !self.stands_apart(index),
-            why => why == EndReason::Distributed,
-        };
-        self.mark_done(index, by_worker)
+        self.mark_done(index, Some(why))
     }
 
     /// The same for a job whose end another node has counted.
-    pub(crate) fn acknowledged_elsewhere(&mut self, index: JobIndex, by_worker: bool) -> bool {
-        self.mark_done(index, by_worker)
+    pub(crate) fn acknowledged_elsewhere(&mut self, index: JobIndex, why: Option<EndReason>) -> bool {
+        self.mark_done(index, why)
+    }
+
+    /// Of two ends of a job this one is reported from now on. The job may be gone.
+    #[cold]
+    pub(crate) fn revise_end(&mut self, id: JobId, why: EndReason) {
+        match self.jobs.find(&id) {
+            Some(index) => {
+                self.jobs[index].set_end_reason(Some(why));
+                if why == EndReason::Acknowledged {
+                    self.jobs[index].flags.insert(JobFlags::DONE);
+                }
+            }
+            None => self.recently_removed.insert_with(id, Some(why), self.rt.now),
+        }
+        self.revise_outcome(id, why);
+    }
+
+    /// Removes the record of a job that is over, and remembers for a while that it is.
+    #[inline]
+    pub(crate) fn bury(&mut self, index: JobIndex) {
+        let job = &self.jobs[index];
+        let reason = if job.phase == Phase::Ended { job.end_reason() } else { None };
+        self.recently_removed.insert_with(job.id, reason, self.rt.now);
+        self.drop_record(index);
     }
 
     /// Ends a job of which nothing need be remembered here.
@@ -62,16 +81,16 @@ impl Store {
     }
 
     /// The body of a job that is done is not needed any more.
-    fn mark_done(&mut self, index: JobIndex, by_worker: bool) -> bool {
+    fn mark_done(&mut self, index: JobIndex, why: Option<EndReason>) -> bool {
         if self.jobs[index].phase == Phase::Ended {
-            if by_worker {
-                self.jobs[index].flags.insert(JobFlags::DONE);
-            }
             return false;
         }
         if self.may_record_outcome(index) {
-            self.record_outcome(index, self.likely_end(&self.jobs[index].id, by_worker));
+            self.record_outcome(index, why.unwrap_or(EndReason::Acknowledged));
         }
+        // A legacy node would fan out a job for a topic that it takes for done.
+        let is_done = why == Some(EndReason::Distributed)
+            || why == Some(EndReason::Acknowledged) && !self.jobs[index].phase.is_parked();
         self.take_out_of_queue(index);
         self.release_parked(index);
         if self.jobs[index].phase == Phase::Prepared {
@@ -81,8 +100,9 @@ impl Store {
         self.reset_confirmations(index);
         let job = &mut self.jobs[index];
         job.flags.set_tries(0);
-
-        if by_worker {
+        job.flags.remove(JobFlags::NUMBERED);
+        job.set_end_reason(why);
+        if is_done {
             job.flags.insert(JobFlags::DONE);
         }
         // Whoever needs confirmations of it says when to ask again.
@@ -101,7 +121,6 @@ impl Store {
         }
         self.release_parked(index);
         self.log_removal(index);
-        self.drop_claims(index);
         self.take_out_of_queue(index);
         self.wheel.cancel(&mut self.jobs, index);
         let job = self.jobs.remove(index);
@@ -121,11 +140,10 @@ impl Store {
         self.rt.events.clear();
         self.recently_removed.clear();
         self.cancelled.clear();
-        self.refused_copies.clear();
-        self.end_reasons.clear();
+        self.disowned.clear();
         self.outcomes.clear();
         self.wheel.clear();
-        self.claims = Default::default();
+        self.outbox = Default::default();
         self.jobs.clear();
         self.queues.clear();
         self.memory.forget_jobs();

@@ -8,6 +8,7 @@
 //! | `queue`, `take_out_of_queue` | lets a job wait for a worker, or no longer | here |
 //! | `deliver`, `deliver_to_node` | hands the next jobs of a queue to a worker or to another node | `deliver.rs` |
 //! | `acknowledge`, `end` | ends a job, for a reason that is counted | `end.rs` |
+//! | `follow`, `issue_term`, `assume_ownership` | changes the owner of a job | `ownership.rs` |
 //!
 //! What the nodes tell each other about a job, and what clients ask, is decided elsewhere, and then comes here.
 
@@ -16,6 +17,7 @@ pub(crate) mod deliver;
 pub(crate) mod due;
 pub(crate) mod end;
 pub(crate) mod losses;
+pub(crate) mod ownership;
 pub(crate) mod restore;
 
 use super::Store;
@@ -24,7 +26,6 @@ use super::journal::Change;
 use super::phase::Phase;
 use super::queue::Queue;
 use crate::bus::Counts;
-use crate::engine::api::effect::Effects;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::Millis;
@@ -32,9 +33,9 @@ use crate::types::extras::{COMMITTED, PREPARED, Pairs, TARGETS};
 use due::Due;
 
 impl Store {
-    /// Puts a job into its queue, unless it is there already, is acknowledged, or may be delivered only once and
+    /// Puts a job into its queue, unless another node owns it, or it is there already, is acknowledged, or may be delivered only once and
     /// was. True if it was queued. Whether the queue is paused in input is the caller's question.
-    pub(crate) fn queue(&mut self, index: JobIndex, cause: Cause, out: &mut Effects) -> bool {
+    pub(crate) fn queue(&mut self, index: JobIndex, cause: Cause) -> bool {
         let job = &mut self.jobs[index];
         if !may_be_queued(job) {
             return self.report_parked(index);
@@ -46,37 +47,28 @@ impl Store {
             self.ready.push(name);
         }
         if announced || cause == Cause::Nack {
-            self.was_queued_again(index, cause, counts, out);
-        } else if cause == Cause::Command && self.jobs[index].is_shared() {
+            self.was_queued_again(index, cause, counts);
+        } else if cause == Cause::Command {
             // The first time everybody expects it, unless somebody wants it earlier.
-            self.tell_that_queued(index, counts, out);
+            self.announce(index, counts);
         }
         true
     }
 
     /// Counts that a job came back to its queue, and tells the other holders.
-    fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts, out: &mut Effects) {
+    fn was_queued_again(&mut self, index: JobIndex, cause: Cause, counts: Counts) {
         self.clear_progress(index);
-        self.claims.set_restored(index, false);
         if cause != Cause::Moved
             && let Some(queue) = self.queues.queue_mut(self.jobs[index].queue)
         {
             queue.count_queued_again();
         }
-        if self.jobs[index].is_shared() {
-            self.tell_that_queued(index, counts, out);
-        }
+        self.announce(index, counts);
     }
 
     /// A worker could not do the job: no node queues it before `pause` is over. False if it is held back already, or could
     /// not be queued anyway.
-    pub(crate) fn hold_back(
-        &mut self,
-        index: JobIndex,
-        cause: Cause,
-        pause: Millis,
-        out: &mut Effects,
-    ) -> bool {
+    pub(crate) fn hold_back(&mut self, index: JobIndex, cause: Cause, pause: Millis) -> bool {
         let job = &mut self.jobs[index];
         if !may_be_queued(job) || job.phase.is_held() {
             return false;
@@ -85,7 +77,7 @@ impl Store {
         self.clear_progress(index);
         self.mark_changed(index, Change::Standing);
         self.set_due(index, Due::HeldBack(pause));
-        self.tell_that_held_to(self.jobs[index].holders(), index, pause, counts, out);
+        self.announce(index, counts);
         true
     }
 
@@ -119,7 +111,6 @@ impl Store {
             return false;
         }
         let name = job.queue;
-        self.claims.set_restored(index, false);
         self.set_state(index, Phase::Standby);
         let queue = self.queues.queue_mut(name).expect("the queue of a queued job exists");
         queue.remove(&mut self.jobs, index);
@@ -154,7 +145,7 @@ impl Store {
 
     /// The one place where the phase of a job changes.
     #[inline(always)]
-    fn set_phase(&mut self, index: JobIndex, phase: Phase) {
+    pub(super) fn set_phase(&mut self, index: JobIndex, phase: Phase) {
         let job = &mut self.jobs[index];
         let (before, name) = (std::mem::replace(&mut job.phase, phase), job.queue);
         self.in_phase[before as usize] -= 1;
@@ -172,7 +163,7 @@ impl Store {
     #[inline(never)]
     fn report_parked(&mut self, index: JobIndex) -> bool {
         let job = &self.jobs[index];
-        let is_taken_over = matches!(job.phase, Phase::Prepared | Phase::AwaitingFanOut);
+        let is_taken_over = job.phase.is_parked() && job.is_owned();
         if is_taken_over {
             let targets = self.jobs.extras_at(index).get(TARGETS).filter(|_| job.phase != Phase::Prepared);
             self.rt.effort.add_jobs(Pairs::new(targets.unwrap_or_default()).count());
@@ -181,46 +172,23 @@ impl Store {
         is_taken_over
     }
 
-    /// The node that sent this replica of an at-most-once job has given up its own.
-    pub(crate) fn release_reserved(&mut self, index: JobIndex) {
-        let job = &self.jobs[index];
-        if job.phase == Phase::Reserved {
-            self.set_phase(index, Phase::at_rest(self.jobs.extras(job)));
-        }
-    }
-
-    /// A new replica of an at-most-once job waits until its sender releases it.
-    pub(crate) fn reserve(&mut self, index: JobIndex) {
-        self.set_phase(index, Phase::Reserved);
-        self.wake_in_time(index);
-    }
-
     /// A job is due while its queue is paused for input. It counts as queued again now, and enters the queue after the pause.
     pub(crate) fn suspend(&mut self, index: JobIndex, cause: Cause) {
         let job = &mut self.jobs[index];
-        if job.flags.contains(JobFlags::ANNOUNCED) {
-            count_queueing(job, cause);
-        }
+        let counts =
+            if job.flags.contains(JobFlags::ANNOUNCED) { count_queueing(job, cause) } else { Counts::NONE };
         self.clear_progress(index);
         self.set_due(index, Due::Suspended);
         self.mark_changed(index, Change::Standing);
+        self.announce(index, counts);
     }
 
     /// No node delivers a job for `pause`, since another job is about to replace it.
-    pub(crate) fn begin_hand_off(&mut self, index: JobIndex, pause: Millis, out: &mut Effects) {
+    pub(crate) fn begin_hand_off(&mut self, index: JobIndex, pause: Millis) {
         self.take_out_of_queue(index);
         self.set_due(index, Due::HandOff(pause));
         self.mark_changed(index, Change::Standing);
-        self.tell_that_held_to(self.jobs[index].holders(), index, pause, Counts::NONE, out);
-    }
-
-    /// Another node queues a new job of this one. It cannot tell that job from those of a drain, so a leaving node counts it.
-    #[cold]
-    pub(crate) fn count_passed_on(&mut self, index: JobIndex) {
-        let (job, now) = (&self.jobs[index], self.rt.now);
-        if self.nodes.is_leaving() && job.delay.is_zero() && !self.stands_apart(index) {
-            self.queues.open(job.queue, now).count_passed_on();
-        }
+        self.announce(index, Counts::NONE);
     }
 
     /// How many jobs are in a phase.
@@ -269,18 +237,6 @@ impl Store {
         }
     }
 
-    /// Another node has the job in its queue, or a worker there has it. If it was prepared, it is no more.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn is_queued_elsewhere(&mut self, index: JobIndex) {
-        if self.jobs.extras(&self.jobs[index]).get(PREPARED).is_some() {
-            self.commit(index);
-            // The time of the next question, which may be an hour away, counts no more.
-            let due = if self.jobs[index].is_at_most_once() { Due::Never } else { Due::Restarted };
-            self.set_due(index, due);
-        }
-    }
-
     /// Jobs may stand in this queue for which somebody waits, or for which there is no room: that is seen to at the end of the step.
     pub(crate) fn signal(&mut self, name: QueueId) {
         let concerns = |queue: &Queue| queue.line.has_listeners() || queue.has_excess();
@@ -293,7 +249,9 @@ impl Store {
 
 /// Whether a job may go (back) to its queue: it is not there, not done, and not one that may be delivered only once and was.
 fn may_be_queued(job: &Job) -> bool {
-    job.phase.precedes_queueing() && !(job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED))
+    job.phase.precedes_queueing()
+        && job.is_owned()
+        && !(job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED))
 }
 
 /// The first queueing is what everybody expects; later ones count.
@@ -316,8 +274,6 @@ fn count_queueing(job: &mut Job, cause: Cause) -> Counts {
 pub(crate) enum Cause {
     /// It was just added, here or elsewhere, and this node is the first to queue it.
     First,
-    /// A leaving node had it, and this node is the first to queue it in its place.
-    TakenOver,
     /// It came from the queue of another node.
     Moved,
     /// Its time has come: the delay is over, or the worker was silent for the retry period.

@@ -15,7 +15,8 @@ use crate::types::{NodeId, UnixMillis};
 
 /// How much earlier permits may be given than at even distances. Must exceed the time that clocks and messages take, or the
 /// rate is never reached.
-const AHEAD: u64 = 100 * NANOS_PER_MS;
+pub(crate) const AHEAD_MILLIS: u64 = 100;
+const AHEAD: u64 = AHEAD_MILLIS * NANOS_PER_MS;
 const NANOS_PER_MS: u64 = 1_000_000;
 /// How many permits a node is given at a time. It asks again when it has them.
 const MOST_WANTED: u32 = 10_000;
@@ -77,6 +78,10 @@ pub(crate) struct Allocator {
     next_due: u64,
     /// Who got the last one: the next in order has the next.
     last: Option<NodeId>,
+    /// What the last permit has added to `next_due`, unless it was refunded.
+    last_cost: u64,
+    /// The `next_due` of the last permit that was refunded. A record of the pace that is no later is out of date.
+    refunded: u64,
 }
 
 impl Allocator {
@@ -109,6 +114,25 @@ impl Allocator {
         self.accounts.values().any(Account::is_open)
     }
 
+    /// A node has not used its last permit. Unless another has been given since, it does not count against the rate.
+    pub(crate) fn refund(&mut self, node: NodeId) {
+        if self.last == Some(node) && self.under_way_to(node).is_none() && self.last_cost > 0 {
+            self.refunded = self.next_due;
+            self.next_due = self.next_due.saturating_sub(std::mem::take(&mut self.last_cost));
+        }
+    }
+
+    /// Whether this node has given a permit since it became the coordinator.
+    pub(crate) fn has_given(&self) -> bool {
+        self.last.is_some()
+    }
+
+    /// Another node is the coordinator. What this one has noted would be wrong when it is the coordinator again.
+    pub(crate) fn resign(&mut self) {
+        self.accounts.clear();
+        self.last = None;
+    }
+
     /// Closes the accounts of nodes that cannot be reached.
     pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId) -> bool) {
         self.accounts.retain(|node, _| is_here(node));
@@ -133,7 +157,7 @@ impl Allocator {
             account.given += 1;
             used += 1;
             given.insert(node, Given { node, round: account.said.round, total: account.given });
-            self.last = Some(node);
+            (self.last, self.last_cost) = (Some(node), budget.nanos_apart);
         }
         given.into_values().collect()
     }
@@ -151,7 +175,7 @@ impl Allocator {
 
     /// The permits that were given count against the rate no more.
     pub(super) fn forget_pace(&mut self) {
-        self.next_due = 0;
+        (self.next_due, self.refunded) = (0, 0);
     }
 
     fn next_in_turn(&self) -> Option<NodeId> {
@@ -167,7 +191,10 @@ impl Allocator {
 
     /// Permits that were given earlier, or by another coordinator, count against the rate until then.
     pub(crate) fn resume_pace(&mut self, until: UnixMillis) {
-        self.next_due = self.next_due.max(until.0.saturating_mul(NANOS_PER_MS));
+        let until = until.0.saturating_mul(NANOS_PER_MS);
+        if until > self.refunded.max(self.next_due) {
+            (self.next_due, self.last_cost) = (until, 0);
+        }
     }
 }
 

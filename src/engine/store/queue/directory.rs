@@ -57,11 +57,15 @@ impl Directory {
     }
 
     /// Who is to be asked for a job on behalf of a client that waits for nothing but an answer.
-    pub(crate) fn take_for_poll(&mut self, seeker: NodeId, now: UnixMillis) -> Option<NodeId> {
+    pub(crate) fn take_for_poll(
+        &mut self,
+        now: UnixMillis,
+        can_give: impl Fn(&NodeId) -> bool,
+    ) -> Option<NodeId> {
         let last = |directory: &Directory| {
-            directory.exhausted.filter(|(node, at)| *node != seeker && now.since(*at) < RECENT)
+            directory.exhausted.filter(|(node, at)| can_give(node) && now.since(*at) < RECENT)
         };
-        self.take(seeker, 1, now).map(|(node, _)| node).or_else(|| Some(last(self)?.0))
+        self.take(1, now, &can_give).map(|(node, _)| node).or_else(|| Some(last(self)?.0))
     }
 
     /// One job more waits at a node.
@@ -70,8 +74,12 @@ impl Directory {
         set(&mut self.offering, node, before.saturating_add(1), now);
     }
 
-    /// The next two that fit together. A node that has left or failed withdraws nothing, so `can_take` passes it over.
-    pub(crate) fn next_pair(&mut self, now: UnixMillis, can_take: impl Fn(&NodeId) -> bool) -> Option<Pair> {
+    /// The next two that fit together. A node that has left or failed withdraws nothing, so `takes_part` passes it over.
+    pub(crate) fn next_pair(
+        &mut self,
+        now: UnixMillis,
+        takes_part: impl Fn(&NodeId) -> bool,
+    ) -> Option<Pair> {
         for list in [&mut self.seeking, &mut self.offering] {
             list.retain(|entry| entry.until > now);
         }
@@ -80,8 +88,9 @@ impl Directory {
         }
         for at in 0..self.seeking.len() {
             let Entry { node: seeker, jobs: wanted, .. } = self.seeking[at];
-            if can_take(&seeker)
-                && let Some((holder, jobs)) = self.take(seeker, wanted, now)
+            if takes_part(&seeker)
+                && let Some((holder, jobs)) =
+                    self.take(wanted, now, |node| *node != seeker && takes_part(node))
             {
                 self.withdraw(seeker, jobs, now);
                 return Some(Pair { holder, seeker, jobs });
@@ -92,8 +101,13 @@ impl Directory {
 
     /// Jobs for a node: who has them, and how many of those wanted. The next one asks another node, so that none is
     /// emptied before the others.
-    pub(crate) fn take(&mut self, seeker: NodeId, wanted: u32, now: UnixMillis) -> Option<(NodeId, u32)> {
-        let fits = |entry: &Entry| entry.node != seeker && entry.until > now;
+    fn take(
+        &mut self,
+        wanted: u32,
+        now: UnixMillis,
+        can_give: impl Fn(&NodeId) -> bool,
+    ) -> Option<(NodeId, u32)> {
+        let fits = |entry: &Entry| entry.until > now && can_give(&entry.node);
         let at = self.offering.iter().position(fits)?;
         let entry = self.offering.remove(at).expect("it was found there");
         let jobs = wanted.min(entry.jobs);
@@ -131,6 +145,20 @@ mod tests {
     }
 
     #[test]
+    fn the_offer_of_a_silent_node_uses_up_no_request() {
+        let mut directory = Directory::default();
+        directory.offer(node(1), 9, NOW);
+        directory.seek(node(2), 1, false, NOW);
+        let answers = |other: &NodeId| *other != node(1);
+        assert_eq!(directory.next_pair(NOW, answers), None);
+        directory.offer(node(3), 1, NOW);
+        assert_eq!(
+            directory.next_pair(NOW, answers),
+            Some(Pair { holder: node(3), seeker: node(2), jobs: 1 })
+        );
+    }
+
+    #[test]
     fn nodes_meet_in_the_order_in_which_they_came_and_holders_take_turns() {
         let mut directory = Directory::default();
         directory.seek(node(1), 1, false, NOW);
@@ -143,12 +171,12 @@ mod tests {
         assert_eq!(directory.next_pair(NOW, |_| true), pair(3, 1, 2));
         assert_eq!(directory.next_pair(NOW, |_| true), pair(4, 2, 2));
         assert_eq!(directory.next_pair(NOW, |_| true), None);
-        assert_eq!(directory.take(node(5), 1, NOW), Some((node(4), 1)));
+        assert_eq!(directory.take(1, NOW, |_| true), Some((node(4), 1)));
         directory.offer(node(4), 0, NOW);
-        assert_eq!(directory.take(node(5), 1, NOW), None);
-        assert_eq!(directory.take_for_poll(node(5), NOW), Some(node(3)), "it may have more");
+        assert_eq!(directory.take(1, NOW, |_| true), None);
+        assert_eq!(directory.take_for_poll(NOW, |_| true), Some(node(3)), "it may have more");
         directory.offer(node(3), 0, NOW);
-        assert_eq!(directory.take_for_poll(node(5), NOW), None);
+        assert_eq!(directory.take_for_poll(NOW, |_| true), None);
     }
 
     #[test]

@@ -370,7 +370,7 @@ impl Discipline {
         if taker == Taker::Worker
             && let Some(limiter) = &mut self.limiter
         {
-            limiter.use_permit();
+            limiter.use_permit(now);
         }
         Some(job)
     }

@@ -1,9 +1,9 @@
 //! The permits that one node holds for a queue with `rate` or `in-flight`.
 
-use super::allocator::{Allocator, Ask, Budget, Given};
+use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
-use crate::types::{ExpBackoff, Millis, NodeId, UnixMillis};
+use crate::types::{ExpBackoff, JobId, Millis, NodeId, UnixMillis};
 
 /// What a queue was told about limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +18,10 @@ impl Limits {
             rate: Some(policy.rate).filter(|rate| rate.jobs > 0),
             in_flight: Some(policy.in_flight).filter(|jobs| *jobs > 0),
         }
+    }
+
+    pub(crate) fn limits_in_flight(self) -> bool {
+        self.in_flight.is_some()
     }
 
     /// What `here` of `all` nodes may use. Two sides of a cut never have more than the limits together.
@@ -49,6 +53,14 @@ pub(crate) struct Limiter {
     received: u64,
     /// Until when workers do not wait for the coordinator, since it has left a request unanswered.
     silent_until: UnixMillis,
+    /// Until when the rate allows no permit, since this node has used one.
+    rests_until: UnixMillis,
+    /// Until when a worker with other queues passes this one over, since the coordinator had no permit.
+    exhausted_until: UnixMillis,
+    /// Whether a permit that counts against the rate was dropped, and the coordinator is yet to hear that.
+    has_unused: bool,
+    /// The leases that have gone to other nodes. Each counts here until its new owner has had time to report it.
+    transferred: Vec<(JobId, UnixMillis)>,
     pub(crate) allocator: Allocator,
     /// The rate by which the books were kept.
     rate: Option<Rate>,
@@ -59,6 +71,7 @@ impl Limiter {
     pub(crate) fn follow(&mut self, limits: Limits) {
         if std::mem::replace(&mut self.rate, limits.rate) != limits.rate {
             self.allocator.forget_pace();
+            (self.rests_until, self.exhausted_until) = Default::default();
         }
     }
 
@@ -68,8 +81,43 @@ impl Limiter {
     }
 
     /// A worker gets a job.
-    pub(super) fn use_permit(&mut self) {
+    pub(super) fn use_permit(&mut self, now: UnixMillis) {
         self.permits -= 1;
+        self.rests_until = now + Millis(self.interval().0.saturating_sub(AHEAD_MILLIS));
+    }
+
+    /// The time between two permits; zero without a rate.
+    pub(crate) fn interval(&self) -> Millis {
+        Millis(self.rate.map_or(0, |rate| u64::from(rate.per) * 1000 / u64::from(rate.jobs)))
+    }
+
+    /// Until when it is of no use to ask for a permit, if that is after `now`.
+    pub(crate) fn rests_until(&self, now: UnixMillis) -> Option<UnixMillis> {
+        Some(self.rests_until).filter(|until| *until > now && self.permits == 0)
+    }
+
+    /// Whether a permit is unlikely to be had at the moment.
+    pub(crate) fn is_exhausted(&self, now: UnixMillis) -> bool {
+        self.permits == 0 && self.rests_until.max(self.exhausted_until) > now
+    }
+
+    pub(crate) fn note_exhausted(&mut self, now: UnixMillis) {
+        self.exhausted_until = now + Millis((self.interval().0 / 4).clamp(10, 250));
+    }
+
+    /// Whether the coordinator is to be told of a permit that no worker has used. True once.
+    pub(crate) fn take_unused(&mut self) -> bool {
+        std::mem::take(&mut self.has_unused)
+    }
+
+    pub(crate) fn note_transferred_lease(&mut self, job: JobId, now: UnixMillis) {
+        self.transferred.push((job, now + REPORT_TIME));
+    }
+
+    /// How many leases that have gone to other nodes still count here.
+    pub(crate) fn transferred_leases(&mut self, now: UnixMillis, is_running: impl Fn(&JobId) -> bool) -> u32 {
+        self.transferred.retain(|(job, until)| *until > now && is_running(job));
+        self.transferred.len() as u32
     }
 
     /// What the home must be told, if anything: workers could use so many jobs now, and have others.
@@ -81,6 +129,7 @@ impl Limiter {
         now: UnixMillis,
     ) -> Option<Ask> {
         let is_new = self.home != Some(home);
+        self.has_unused = self.permits > usable && !is_new && self.interval().0 > AHEAD_MILLIS;
         self.permits = self.permits.min(usable);
         let used = in_flight.saturating_add(self.permits);
         if is_new {
@@ -153,6 +202,8 @@ impl Limiter {
     }
 }
 
+/// Within this time every node has told the coordinator of the leases that it owns.
+pub(crate) const REPORT_TIME: Millis = Millis(500);
 /// After what time a node asks again for what it did not get.
 pub(crate) const ASK_AGAIN: Millis = Millis(1000);
 /// After so many repetitions the pause begins to grow.

@@ -72,12 +72,12 @@ impl Rules {
         self.aging > Millis(0)
     }
 
-    /// The rank of a job's lane while the job is its first one. Within a lane, ranks do not fall.
+    /// The rank of a job's lane while the job is its first one. A job does not age during its delay.
     pub(super) fn rank(self, priority: i64, job: &Job) -> Rank {
         let by_age = match self {
             // That a job becomes more urgent while it waits is the same as that an urgent one counts as older.
             Rules { aging: Millis(aging @ 1..), order: QueueOrder::Fifo, .. } => {
-                job.ctime.millis().0 as i64 - priority * aging as i64
+                (job.ctime.millis() + job.delay.millis()).0 as i64 - priority * aging as i64
             }
             _ => 0,
         };

@@ -1,6 +1,7 @@
 //! What a node knows about the traffic of one queue between nodes.
 
 use super::demand::Demand;
+use super::pulls::Pulls;
 use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -48,6 +49,7 @@ struct Bucket {
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic {
     pub(crate) all: Asked,
+    pub(crate) pulls: Pulls,
     pub(crate) providers_asked: Asked,
     /// Nodes that sent jobs, or said that they have some, and when last.
     pub(crate) providers: Vec<(NodeIndex, UnixMillis)>,
@@ -66,6 +68,7 @@ impl Traffic {
         let bucket = Bucket { since: now, count: 0 };
         Traffic {
             all: Asked::default(),
+            pulls: Pulls::default(),
             providers_asked: Asked::default(),
             providers: Vec::new(),
             askers: Vec::new(),

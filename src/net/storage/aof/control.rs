@@ -158,7 +158,7 @@ fn write_all_files(
     rewriter.begin(number, base)?;
     let (mut walk, mut frames, mut bytes) = (Walk::Start, BaseFrames::new(base.salt), Vec::new());
     while walk != Walk::Done {
-        walk = engine.walk(walk, SLOTS, |record| frames.add(record, &mut bytes));
+        walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, &mut bytes));
         rewriter.write(&bytes)?;
         bytes.clear();
     }

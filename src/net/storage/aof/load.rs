@@ -7,7 +7,7 @@ use mio::Waker;
 
 use super::{AofError, OpenFile, lock, origin, place, policy, segments, unloaded};
 use crate::admin::Loading;
-use crate::aof::{LoadError, Loader, MissingFile, Names, Record, Step};
+use crate::aof::{Entry, LoadError, Loader, MissingFile, Names, Step};
 use crate::config::Configuration;
 use crate::disk::{Lock, OsFiles};
 use crate::engine::Requeueing;
@@ -79,10 +79,10 @@ impl Load {
         Loading { started: self.started, total_bytes: summary.bytes, loaded_bytes: summary.bytes_read }
     }
 
-    fn slice(&mut self, restore: &mut impl FnMut(Record<'_>)) -> Result<Step, LoadError> {
+    fn slice(&mut self, restore: &mut impl FnMut(Entry<'_>)) -> Result<Step, LoadError> {
         let begin = Instant::now();
         while begin.elapsed() < SLICE {
-            if self.loader.step(STEP, restore)? == Step::Done {
+            if self.loader.step_entries(STEP, restore)? == Step::Done {
                 return Ok(Step::Done);
             }
         }
@@ -159,7 +159,7 @@ impl Storage {
             load.has_lost_bodies =
                 segments::note_emptied(&mut load.files, &load.names, engine).map_err(AofError::Io)?;
         }
-        let step = load.slice(&mut |record| engine.restore(record)).map_err(AofError::Load)?;
+        let step = load.slice(&mut |entry| engine.restore_entry(entry)).map_err(AofError::Load)?;
         Ok(step == Step::Done)
     }
 

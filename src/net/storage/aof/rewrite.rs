@@ -314,7 +314,7 @@ impl Storage {
         let (mut walk, mut frames) = running.walk.take().expect("it was just there");
         while walk != Walk::Done && begin.elapsed() < SLICE {
             let bytes = &mut running.bytes;
-            walk = engine.walk(walk, SLOTS, |record| frames.add(record, bytes));
+            walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, bytes));
             if bytes.len() >= PIECE {
                 file.disk.write_base(std::mem::take(bytes));
             }

@@ -142,7 +142,7 @@ pub fn load(
     salt: u64,
 ) -> Result<(Ready<SimDisk>, Summary), LoadError> {
     let mut loader = Loader::new(disk.clone(), Names::new(NAME))?;
-    while loader.step(READ, &mut |record| engine.restore(record))? == Step::More {}
+    while loader.step_entries(READ, &mut |entry| engine.restore_entry(entry))? == Step::More {}
     engine.finish_restore(now, disque::engine::Requeueing::Own);
     let ready = loader.finish(true, origin(engine.me(), now, salt))?;
     let summary = ready.summary.clone();
@@ -458,7 +458,7 @@ impl Log {
             return false;
         };
         let mut bytes = Vec::new();
-        let walk = engine.walk(walk, SLOTS, |record| frames.add(record, &mut bytes));
+        let walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, &mut bytes));
         let done = walk == Walk::Done;
         if done {
             frames.end(&mut bytes);

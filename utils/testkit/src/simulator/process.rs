@@ -12,7 +12,7 @@ use disque::internals::{
     Runs, encode_reply,
 };
 use disque::resp::{Next, Output, Protocol, RequestReader, write};
-use disque::types::{Args, JobId};
+use disque::types::{Args, JobId, UnixMillis};
 
 use super::coverage::message_bit;
 use super::ledger::Id;
@@ -435,7 +435,12 @@ impl World {
         reader.feed(bytes);
         loop {
             match reader.next_frame() {
-                Ok(Some(frame)) => self.frame(node, sender, via, frame),
+                Ok(Some(frame)) => {
+                    let now = self.nodes[node].clock.tick(self.now);
+                    let clock = self.conns.get_mut(&conn).map(|state| &mut state.clocks[end]);
+                    let sent_at = clock.map_or(now, |clock| clock.sent_at(frame, now));
+                    self.frame(node, sender, via, (frame, sent_at))
+                }
                 Ok(None) => break,
                 Err(error) => {
                     self.violate("garbled", format!("node {node} read from node {sender}: {error}"));
@@ -454,9 +459,8 @@ impl World {
         }
     }
 
-    fn frame(&mut self, node: usize, sender: usize, via: Via, frame: &[u8]) {
-        let now = self.nodes[node].clock.tick(self.now);
-        let (mut header, messages) = match internals::decode(frame, now) {
+    fn frame(&mut self, node: usize, sender: usize, via: Via, (frame, sent_at): (&[u8], UnixMillis)) {
+        let (mut header, messages) = match internals::decode(frame, sent_at) {
             Ok(decoded) => decoded,
             Err(error) => {
                 return self.violate("garbled", format!("node {node} got from node {sender}: {error}"));

@@ -215,6 +215,7 @@ impl World {
         let back = self.latency(to, from);
         if !self.nodes[to].runs() {
             self.coverage.mark("connection refused");
+            self.conns.entry(conn).and_modify(|state| state.is_refused = true);
             return self.at(self.now + back, Event::Gone { conn, end: 0 });
         }
         let id = self.nodes[to].next_id;
@@ -287,10 +288,12 @@ impl World {
         match (&state.purpose, end) {
             (Purpose::Bus { link, .. }, 0) => {
                 let (node, link) = (node.expect("nodes open links"), *link);
+                let input =
+                    if state.is_refused { Input::LinkRefused { link } } else { Input::LinkDown { link } };
                 self.nodes[node].conns.remove(&conn);
                 if self.nodes[node].links.remove(&link).is_some() {
                     self.trace.note(self.now, || format!("n{node} link {} down", link.0));
-                    self.step(node, Input::LinkDown { link });
+                    self.step(node, input);
                 }
             }
             (Purpose::Bus { peer, .. }, _) => {

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use disque::bus::{FrameReader, FrameWriter};
 use disque::engine::{ClientId, LinkId, PeerLinkId};
+use disque::internals::TransitClock;
 use disque::resp::RequestReader;
 
 use super::ledger::Id;
@@ -82,6 +83,10 @@ pub struct Conn {
     pub broken: bool,
     /// How often connecting was tried.
     pub tries: u32,
+    /// The other machine answered that nothing listens.
+    pub is_refused: bool,
+    /// What each end knows of the other's clock.
+    pub clocks: [TransitClock; 2],
     /// From opener to acceptor, and back.
     pub pipes: [Pipe; 2],
 }
@@ -89,7 +94,8 @@ pub struct Conn {
 impl Conn {
     pub fn new(purpose: Purpose, hosts: [usize; 2]) -> Conn {
         let pipes = [Pipe::default(), Pipe::default()];
-        Conn { purpose, hosts, open: [true, false], up: false, broken: false, tries: 0, pipes }
+        let (open, clocks) = ([true, false], Default::default());
+        Conn { purpose, hosts, open, up: false, broken: false, tries: 0, is_refused: false, clocks, pipes }
     }
 
     /// Whether nodes speak on it.

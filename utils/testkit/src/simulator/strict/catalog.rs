@@ -27,6 +27,7 @@ pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("", Produce, "ADDJOB <queue> $body {100|2000|2000|10000} [add]"),
     ("ADDJOBS", Produce, "ADDJOBS <queue> {100|2000} [add] BODIES $body $body {|$body $body}"),
     ("", Consume, "GETJOB {TIMEOUT 500|TIMEOUT 3000|TIMEOUT 3000} [get] FROM <queue> {||<other>}"),
+    ("LONG-WAIT", Consume, "GETJOB TIMEOUT 25000 [get] FROM <queue> {||<other>}"),
     ("NOHANG", Consume, "GETJOB NOHANG [get] FROM <queue> {|<other>|<queue>.dead}"),
     ("PATTERN", Consume, "GETJOB TIMEOUT 2000 [get] FROM PATTERN {m.*|m.*|m.a.d*}"),
     ("PREPARED", Consume, "GETJOB TIMEOUT 2000 [get] FROM <queue>.check <queue>"),
@@ -77,6 +78,9 @@ pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("LOADJOB", Inspect, "LOADJOB x"),
 ];
 
+/// The timeout of a worker that outwaits any failover.
+pub const LONG_WAIT: &str = "25000";
+
 /// Feature, the name in templates, and the arguments. A command gets no two options that share a keyword.
 pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("REPLICATE", "add", "REPLICATE {2|3}"),
@@ -107,6 +111,7 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("KEEP", "ack", "RESULT $body"),
     ("TOKEN", "nack", "TOKEN $token"),
     ("NACK-DELAY", "nack", "DELAY {1s|8s}"),
+    ("NOCOUNT", "nack", "NOCOUNT"),
     ("FIND", "nack", "REASON smtp"),
     ("TOKEN", "working", "TOKEN $token"),
     ("FOR", "working", "FOR {2s|10s}"),
@@ -126,7 +131,8 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
 pub const PLANNED: &[&str] = &["MAXDELIVERIES", "BACKOFF", "PROGRESS"];
 
 /// Keywords that exclude each other.
-pub const CONFLICTS: &[(&str, &str)] = &[("DELAY", "AT"), ("ASYNC", "SYNC"), ("CRON", "AT")];
+pub const CONFLICTS: &[(&str, &str)] =
+    &[("DELAY", "AT"), ("ASYNC", "SYNC"), ("CRON", "AT"), ("DEAD", "NOCOUNT")];
 
 /// Arguments of `QCONF SET <name>`. The first word is the feature.
 pub const POLICIES: &[&str] = &[
@@ -166,6 +172,7 @@ pub const NEEDS: &[(&str, &str)] = &[
     ("QREAD", "keep-body"),
     ("REDRIVE", "DEAD"),
     ("NACK-DELAY", "NACK"),
+    ("NOCOUNT", "NACK"),
     ("FIND", "NACK-DELAY"),
     ("FIND", "NACK"),
     ("FOR", "WORKING"),

@@ -92,7 +92,7 @@ impl Census {
                 && job.attribute("due").map(str::as_bytes) == due.map(|(_, time)| time)
         };
         if let Some(index) = known.iter().find(|index| is_same(&self.jobs[**index])) {
-            // A replica's TTL counts from its arrival, so a slow link extends it.
+            // A replica's TTL is longer by the latency of its link.
             let job = &mut self.jobs[*index];
             job.expires = job.expires.min(from_unix_ms(image.expires_at.0));
             return *index;

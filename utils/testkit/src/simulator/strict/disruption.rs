@@ -59,6 +59,8 @@ kinds! {
     LinkReset = "link-reset",
     /// 700 ms more latency between the first node and the others named.
     Latency = "latency",
+    /// One packet in twenty is lost on all links, and repeated.
+    PacketLoss = "packet-loss",
     /// SIGSTOP.
     Stall = "stall",
     DiskFull = "disk-full",
@@ -75,7 +77,7 @@ impl Kind {
         matches!(self, Kind::Restart | Kind::Drain | Kind::Leave | Kind::Remove | Kind::Join | Kind::Rewrite)
     }
 
-    /// Whether it stops a process or changes the membership. The fault model has one of these at a time.
+    /// Whether it stops a process or changes the membership. Only crashes that lose no data overlap.
     pub fn is_exclusive(self) -> bool {
         self.is_crash() || self == Kind::ReadErrors || (self.is_routine() && self != Kind::Rewrite)
     }
@@ -131,6 +133,7 @@ impl Disruption {
             Kind::Partition | Kind::OneWay | Kind::PowerLoss | Kind::Blackout => {
                 outage.saturating_add(3 * SECOND)
             }
+            Kind::PacketLoss => 7 * SECOND,
             Kind::DiskFull => outage.saturating_add(2 * SECOND),
             _ => 2 * SECOND,
         };
@@ -149,6 +152,7 @@ impl Disruption {
             Kind::OneWay | Kind::LinkReset | Kind::Latency => {
                 inside & (1 << self.node) != 0 && inside.count_ones() > 1
             }
+            Kind::PacketLoss => nodes.count_ones() > 1,
             _ => inside != 0,
         }
     }
@@ -195,7 +199,7 @@ impl Timeline {
             faults
                 .map(|fault| match fault.kind {
                     Kind::Partition => self.fewest_staying(drain.from, drain.from) / 2,
-                    Kind::OneWay | Kind::Latency | Kind::Stall => 1,
+                    Kind::OneWay | Kind::Latency | Kind::Stall | Kind::PacketLoss => 1,
                     _ => 0,
                 })
                 .sum()

@@ -179,11 +179,8 @@ impl Driver {
         let session = Rc::clone(&task.session);
         let step = task.follow_up.as_ref().map(|following| &session.follow_ups[following.index]);
         let command = step.map_or(&session.command, |step| &step.command);
-        // Only the node that delivered a job is sure to know its lease, so its worker waits for that node.
-        let stays =
-            step.is_some() && command.words().any(|word| matches!(word, "TOKEN" | "WORKING" | "NACK"));
         let wanted = step.and_then(|step| step.node).unwrap_or(task.node);
-        let Some(node) = self.route(wanted, stays) else {
+        let Some(node) = self.route(wanted) else {
             let is_joining =
                 self.cluster.engine(wanted).is_some() && self.operator.is_joining(&self.cluster, wanted);
             return self
@@ -201,13 +198,13 @@ impl Driver {
     }
 
     /// The node that takes a request for `wanted`. `None`: the client waits.
-    fn route(&self, wanted: usize, stays: bool) -> Option<usize> {
+    fn route(&self, wanted: usize) -> Option<usize> {
         let members = self.operator.members;
         let is_member = members & (1 << wanted) != 0;
         if self.operator.is_joining(&self.cluster, wanted) {
             return None;
         }
-        if is_member && (stays || self.cluster.engine(wanted).is_some()) {
+        if is_member && self.cluster.engine(wanted).is_some() {
             return self.cluster.responds(wanted).then_some(wanted);
         }
         let serves =

@@ -6,7 +6,7 @@ use disque::aof::SyncPolicy;
 use disque::internals::COMMANDS as COMMAND_TABLE;
 
 use super::super::chance::Chance;
-use super::catalog::{COMMANDS, CONFLICTS, NEEDS, OPTIONS, PLANNED, POLICIES, Role, SINGLE_COPY};
+use super::catalog::{COMMANDS, CONFLICTS, LONG_WAIT, NEEDS, OPTIONS, PLANNED, POLICIES, Role, SINGLE_COPY};
 use super::disruption::Kind;
 use super::scenario::{Action, Clause, Command, FollowUp, Nodes, Scenario, Session, Step};
 
@@ -70,6 +70,7 @@ pub fn generate(seed: u64, selection: &Selection) -> Scenario {
         duration: chance.between(8000, 30_000),
         option_rate: chance.pick(&[250, 500, 800]),
         queues: QUEUES[..chance.between(2, 3) as usize].to_vec(),
+        has_defaults: scenario.node_timeout_ms == 15_000 && chance.permille(500),
         hosts: scenario.nodes,
         queue: "",
         other: "",
@@ -137,6 +138,8 @@ struct Generator {
     /// In how many of 1,000 commands an enabled option appears.
     option_rate: u64,
     queues: Vec<&'static str>,
+    /// The node timeout is the default, and no producer gives a RETRY.
+    has_defaults: bool,
     hosts: usize,
     /// What `<queue>` and `<other>` stand for in the step at hand.
     queue: &'static str,
@@ -177,7 +180,8 @@ impl Generator {
             let kind = self.chance.pick(&kinds);
             // Faults that overlap at one node are the hard cases.
             (at, node) = if self.chance.permille(300) {
-                (at + self.chance.spread(1, 2000), node)
+                let is_elsewhere = kind.is_crash() && self.chance.permille(500);
+                (at + self.chance.spread(1, 2000), if is_elsewhere { self.node() } else { node })
             } else {
                 (self.time(), self.node())
             };
@@ -298,18 +302,20 @@ impl Generator {
             template.into()
         });
         let mut session = Session { rounds: self.chance.spread(1, 12) as u32, ..Session::once(command) };
+        if session.command.words().any(|word| word == LONG_WAIT) {
+            session.rounds = session.rounds.min(2);
+        }
         let slowest = self.chance.pick(&[50, 800, 800, 6000]);
         for _ in 0..self.chance.below(3) {
             if let Some(command) = self.draw(Role::Working) {
-                let next = self.follow_up(command, slowest, 0);
+                let next = self.follow_up(command, slowest, 120);
                 session.follow_ups.push(next);
             }
         }
         // The other workers die.
         if self.chance.permille(920) {
             let command = self.draw(Role::Finish).expect("ACKJOB is always enabled");
-            let elsewhere = if command.words().any(|word| word == "TOKEN") { 0 } else { 120 };
-            let next = self.follow_up(command, slowest, elsewhere);
+            let next = self.follow_up(command, slowest, 120);
             session.follow_ups.push(next);
         }
         let has = |keyword| session.commands().any(|command| command.words().any(|word| word == keyword));
@@ -386,6 +392,7 @@ impl Generator {
         while !rows.is_empty() {
             let (feature, _, template) = *rows.swap_remove(self.chance.below(rows.len() as u64) as usize);
             let rate = match feature {
+                "" if self.has_defaults && template.starts_with("RETRY") => 0,
                 "" => 850,
                 "FAR" => 80,
                 "RETRY-0" | "PREPARED" | "DEDUP" | "WINDOW" | "REPLACE" => self.option_rate * 2 / 3,

@@ -141,8 +141,7 @@ impl Call {
             error.starts_with("NOREPL Timeout")
                 || error.contains("job removed")
                 || error.starts_with("PARTIAL")
-                // A forwarded command whose holder has not answered within a second.
-                || (error.starts_with("STALE") && self.finished - self.sent > 990 * MS)
+                || error.contains("may have taken effect")
                 || error.contains("error saving")
         })
     }

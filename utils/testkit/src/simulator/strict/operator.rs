@@ -1,6 +1,7 @@
 //! Carries out routine operations and faults, and keeps them inside the fault model:
 //!
-//! * One node at a time is stopped, crashed, drained, added or removed. Network, disk and memory faults overlap freely.
+//! * One node at a time is stopped, crashed, drained, added or removed, but crashes that lose no data may overlap. Network,
+//!   disk and memory faults overlap freely.
 //! * A node loses its data only when the cluster has had time to repair the previous loss or drain.
 //! * At least three members remain.
 
@@ -121,7 +122,13 @@ impl Operator {
 
     fn may_begin(&self, cluster: &Cluster, order: &Order) -> bool {
         let (now, entries) = (cluster.now(), &self.timeline.entries);
-        let is_free = entries.iter().all(|entry| !entry.kind.is_exclusive() || entry.recovered() < now);
+        let keeps_data =
+            |kind: Kind| matches!(kind, Kind::Crash | Kind::PowerLoss) && !kind.loses_data(self.aof);
+        let may_overlap =
+            |entry: &Disruption| keeps_data(entry.kind) && keeps_data(order.kind) && entry.node != order.node;
+        let is_free = entries
+            .iter()
+            .all(|entry| !entry.kind.is_exclusive() || entry.recovered() < now || may_overlap(entry));
         let is_repaired = || {
             let mut losses = entries.iter().filter(|entry| entry.loses_data || entry.kind.drains());
             losses.all(|entry| self.timeline.quiet_for(self.timeline.repair_time, entry.from) < now)
@@ -299,6 +306,7 @@ fn faults_of(order: &Order) -> Vec<Fault> {
         Kind::OneWay => links(WorldFault::OneWayCut, 0),
         Kind::LinkReset => links(WorldFault::LinkReset, 1),
         Kind::Latency => links(WorldFault::Delay, 700 * MS),
+        Kind::PacketLoss => vec![fault(WorldFault::Loss, node, node, 50)],
         Kind::Stall => one(WorldFault::Pause),
         Kind::DiskFull => one(WorldFault::DiskFull),
         _ => Vec::new(),

@@ -115,7 +115,14 @@ impl<'a> Model<'a> {
                 && self.timeline.is_quiet(added.sent, at)
         };
         let waiting = self.jobs.iter().filter(counts).count();
-        if waiting > limit {
+        // "A queue can exceed `max-length` by the number of its waiting workers."
+        let has_waited = |call: &&Call| {
+            call.node == node
+                && call.has(family.queue)
+                && call.sent <= at
+                && call.finished + PROPAGATION >= family.sent
+        };
+        if waiting > limit + self.effective("GETJOB").filter(has_waited).count() {
             let text =
                 format!("{waiting} new jobs wait in {} at n{node}; max-length is {limit}", family.queue);
             self.report("max-length-exceeded", at, family.body, text);

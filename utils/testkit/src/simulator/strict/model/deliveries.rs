@@ -64,7 +64,7 @@ impl<'a> Model<'a> {
 
     fn check_eligible(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (family, at) = (self.family(job), delivery.at);
-        if at > job.expires + SKEW && !self.timeline.has_fault(self.involved(job, at), job.admitted(), at) {
+        if at > job.expires + SKEW {
             self.blame(
                 "delivered-after-expiry",
                 job,
@@ -207,6 +207,15 @@ impl<'a> Model<'a> {
         job.effective(&["NACK"]).any(|call| call.sent <= by && self.settled(call) >= delivery.at)
     }
 
+    /// "A job that its worker has had for two seconds keeps its lease" when one node is lost, unless a command was lost with it.
+    fn is_lease_known(&self, job: &Tracked<'a>, delivery: &Delivery<'a>, by: u64) -> bool {
+        let [fault] = self.timeline.during(job.born(), by).collect::<Vec<_>>()[..] else { return false };
+        (fault.kind.is_crash() && fault.kind != Kind::Blackout || fault.kind == Kind::Stall)
+            && fault.from > delivery.at + 2 * SECOND
+            && job.at(fault.from).held & !fault.nodes != 0
+            && job.effective(&["WORKING", "NACK"]).all(|call| call.finished + PROPAGATION < fault.from)
+    }
+
     fn check_redelivery(&self, job: &Tracked<'a>, first: &Delivery<'a>, second: &Delivery<'a>) {
         let involved = self.involved(job, second.at);
         let before = format!("n{} delivered it at {}", first.call.node, ms(first.at));
@@ -221,6 +230,7 @@ impl<'a> Model<'a> {
         let is_deleted = job.effective(&["DELJOB"]).next().is_some();
         if is_deleted
             || self.timeline.has_fault(involved, first.at, second.at)
+                && !self.is_lease_known(job, first, second.at)
             || self.is_enqueued(job, first.at, second.at)
         {
             return;
@@ -284,7 +294,6 @@ impl<'a> Model<'a> {
                 && delivery.token.is_some();
             if let Some(later) =
                 later.filter(|later| later.at + PROPAGATION < at && had_effect && call.has("TOKEN"))
-                && self.timeline.is_quiet(later.at, at)
             {
                 let text = format!(
                     "n{} accepted {line}, although another worker got the job at {}",
@@ -308,8 +317,12 @@ impl<'a> Model<'a> {
                     && self.moves(job, at).is_empty()
             };
             let error = call.error().unwrap_or_default();
-            let is_turned_away = error.starts_with("STALE") || error.starts_with("NOJOB");
-            if is_turned_away && is_held && call.node == delivery.call.node && is_untouched() {
+            let is_turned_away =
+                error.starts_with("STALE") && !call.may_have_run() || error.starts_with("NOJOB");
+            // Without a token, only a holder can know the job.
+            let is_answerable = call.has("TOKEN")
+                || job.between(at, call.finished).all(|sample| sample.held & 1 << call.node != 0);
+            if is_turned_away && is_held && is_answerable && is_untouched() {
                 self.report(
                     "worker-turned-away",
                     at,
@@ -349,7 +362,8 @@ impl<'a> Model<'a> {
         let is_dead_letter = job.queue.ends_with(".dead") || job.may_be_from(Origin::DeadLetter);
         let is_asked_for =
             job.effective(&["ENQUEUE", "DELJOB"]).next().is_some() || self.is_enqueued(job, 0, last.at);
-        if limit.is_some_and(|limit| received.len() > limit)
+        let uncounted = job.effective(&["NACK"]).filter(|call| call.has("NOCOUNT")).count();
+        if limit.is_some_and(|limit| received.len() > limit + uncounted)
             && !is_dead_letter
             && !is_asked_for
             && !self.timeline.has_fault(self.involved(job, last.at), job.born(), last.at)

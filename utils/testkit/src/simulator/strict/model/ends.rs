@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::SECOND;
-use super::super::disruption::{ALL_NODES, PROPAGATION};
+use super::super::disruption::PROPAGATION;
 use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
 use super::families::{Family, Source};
 use super::origins::Origin;
@@ -135,10 +135,13 @@ impl<'a> Model<'a> {
             return match () {
                 () if !job.deliveries.is_empty() => Some("delivered once"),
                 () if job.effective(&["DEQUEUE"]).next().is_some() => Some("deleted"),
-                // It has one copy, which any node may be about to receive.
                 () => self
                     .timeline
-                    .has_fault(ALL_NODES, job.admitted(), self.last_activity(job))
+                    .has_fault(
+                        job.holders(gone) | 1 << family.call().node,
+                        job.admitted(),
+                        self.last_activity(job),
+                    )
                     .then_some("at most once, in a fault"),
             };
         }
@@ -190,6 +193,11 @@ impl<'a> Model<'a> {
             let is_other = |job: &Tracked<'_>| source.is_none_or(|source| source.index != job.index);
             self.members(family).any(|job| job.queue == queue && is_other(job) && job.gone() >= from)
         };
+        // A job that no binding admits is dropped (docs/guides/topics.md).
+        let has_fanned_out = |queue: &str| {
+            let routes = self.policies.routes(queue, &self.families[family].attributes, from, to);
+            routes.may_be_topic && routes.must.iter().all(|queue| is_in(queue))
+        };
         let limits_apply = !queue.ends_with(".dead") || self.has_own_limit(queue, from, to);
         // A dead letter does not die again, so `overflow dead` drops it.
         let is_letter = source.is_some_and(|source| source.dead_from.is_some());
@@ -200,7 +208,10 @@ impl<'a> Model<'a> {
             || (limits_apply && self.may_overflow(queue, from, to, &["drop-oldest", "drop-newest"]))
             || (limits_apply
                 && self.may_overflow(queue, from, to, &["dead"])
-                && self.dead_queues(queue, from, to).iter().any(|queue| is_in(queue)))
+                && self
+                    .dead_queues(queue, from, to)
+                    .iter()
+                    .any(|queue| is_in(queue) || has_fanned_out(queue)))
             || self.is_purged(queue, family, from, to)
     }
 
@@ -214,8 +225,14 @@ impl<'a> Model<'a> {
 
     fn is_distributed(&self, job: &Tracked<'a>) -> bool {
         let routes = self.policies.routes(&job.queue, &job.attributes, job.admitted(), job.born());
-        let has_landed =
-            |queue: &&str| self.has_landed(job.family, queue, (job.admitted(), job.gone()), Some(job));
+        // "The job has one copy, so any fault can lose it."
+        let may_be_lost = |queue: &str| {
+            self.policies.values(queue, "retry", job.admitted(), job.born()).may_be(&["0"])
+                && self.timeline.has_fault(job.holders(job.gone()), job.admitted(), job.gone())
+        };
+        let has_landed = |queue: &&str| {
+            self.has_landed(job.family, queue, (job.admitted(), job.gone()), Some(job)) || may_be_lost(queue)
+        };
         routes.may_be_topic
             && !job.was_queued()
             && job.gone() != u64::MAX
@@ -309,7 +326,7 @@ impl<'a> Model<'a> {
             .backoffs(job, nack.sent, nack.sent)
             .into_iter()
             .map(|range| range.map_or(0, |(first, _)| first * 9 / 10));
-        nack.option("DELAY").map_or(by_policy.min().unwrap_or(0), duration)
+        nack.option("DELAY").map_or(by_policy.min().filter(|_| !nack.has("NOCOUNT")).unwrap_or(0), duration)
     }
 
     pub(super) fn may_overflow(&self, queue: &str, from: u64, to: u64, actions: &[&str]) -> bool {

@@ -133,6 +133,8 @@ pub fn join<'a>(families: &mut Vec<Family<'a>>, job: &'a Job, index: usize) -> O
             families.push(Family { tick, sent, finished, ..families[at].clone() });
             families.len() - 1
         });
+        // "A key or a schedule's time has one job per side", and one side may have begun earlier and finished later.
+        families[at].sent = families[at].sent.min(job.created.saturating_sub(super::SKEW));
     }
     families[at].jobs.push(index);
     Some(at)

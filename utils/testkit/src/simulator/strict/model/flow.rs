@@ -101,7 +101,18 @@ impl<'a> Model<'a> {
                 let is_limited = policy("rate").may_be_on()
                     || policy("in-flight").lowest().is_some_and(|limit| limit < 100);
                 let is_first = place(&other.queue).is_some_and(|first| Some(first) < place(&job.queue));
-                if !is_first || call.has("COUNT") || is_limited || policy("pause").may_be(&["out", "all"]) {
+                // "`GETJOB` can take from a later queue while the next job of an earlier one awaits its group's vote."
+                let may_await_vote = self.jobs.iter().any(|next| {
+                    next.group.is_some()
+                        && next.queue == other.queue
+                        && next.at(at).queued & (1 << call.node) != 0
+                });
+                if !is_first
+                    || may_await_vote
+                    || call.has("COUNT")
+                    || is_limited
+                    || policy("pause").may_be(&["out", "all"])
+                {
                     continue;
                 }
                 "queue-order-ignored"
@@ -156,13 +167,13 @@ impl<'a> Model<'a> {
                 let is_open = other
                     .calls
                     .iter()
-                    .all(|call| call.sent > at || matches!(call.name(), "SHOW" | "WAITJOB"));
+                    .all(|call| call.sent > at || matches!(call.name(), "SHOW" | "WAITJOB" | "WORKING"));
                 is_open
                     && at + SKEW < self.lease_end(other, last, at)
                     && other.gone() > at + PROPAGATION
                     && self.effective("ENQUEUE").all(|call| !self.selects(call, other))
                     && limit_since(last.at).is_some_and(|then| then <= limit)
-                    && self.timeline.is_quiet(last.at, at)
+                    && !self.timeline.has_fault(ALL_NODES, last.at, at)
             })
         };
         let leased = self.jobs.iter().filter(|other| other.queue == job.queue).filter(is_leased).count();
@@ -247,7 +258,13 @@ impl<'a> Model<'a> {
                     .policies
                     .values(&job.queue, "pause", call.sent, call.finished)
                     .may_be(&["in", "all"]);
-                if is_found && !is_paused && call.sent > nack.sent + PROPAGATION && self.selects(call, job) {
+                // A dead letter is in the state `dead`, whatever its workers have done.
+                if is_found
+                    && !is_paused
+                    && job.dead_from.is_none()
+                    && call.sent > nack.sent + PROPAGATION
+                    && self.selects(call, job)
+                {
                     self.expect_queued("enqueue-in-misses-job", job, nack.sent, call.finished);
                 }
             }

@@ -12,6 +12,7 @@ mod families;
 mod flow;
 mod origins;
 mod policy;
+mod progress;
 mod replicas;
 mod tasks;
 
@@ -102,6 +103,7 @@ pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>)
     model.check_deliveries();
     model.check_replicas();
     model.check_flow();
+    model.check_progress();
     model.check_tasks();
     (model.violations.into_inner(), ends)
 }

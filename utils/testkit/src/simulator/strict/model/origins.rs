@@ -318,12 +318,17 @@ impl<'a> Model<'a> {
         let is_replayed = self.members(job.family).any(|other| other.may_be_from(Origin::Replay));
         // A retry time that was the queue's follows the policy when the job is redriven.
         let was_policy = |retry: &u64| {
-            job.may_be_from(Origin::Redrive)
-                && self
-                    .policies
-                    .values(&job.queue, "retry", family.sent, job.born())
+            let by_ttl = |ttl| (duration(ttl) / 10 / SECOND).clamp(1, 300) * SECOND;
+            let is_of = |queue| {
+                let policy = |field| self.policies.values(queue, field, family.sent, job.born());
+                policy("retry")
                     .set()
-                    .any(|set| duration(set) == *retry)
+                    .map(duration)
+                    .chain(policy("ttl").set().map(by_ttl))
+                    .any(|set| set == *retry)
+            };
+            job.may_be_from(Origin::Redrive)
+                && self.members(job.family).filter_map(|letter| letter.job.dead_from.as_deref()).any(is_of)
         };
         if let Some(retry) = family
             .option("RETRY")
@@ -371,7 +376,9 @@ impl<'a> Model<'a> {
             );
         }
         let wanted = policy(&job.queue, "replicate").highest().min(policy(&job.queue, "replicate").lowest());
-        if !job.is_root() && wanted.is_some_and(|wanted| usize::from(job.replicate) < wanted) {
+        // At most once: "The job has one copy".
+        if !job.is_root() && job.retry > 0 && wanted.is_some_and(|wanted| usize::from(job.replicate) < wanted)
+        {
             let text = format!(
                 "{} in {} is to have {} copies, its queue asks for {wanted:?}",
                 job.id, job.queue, job.replicate

@@ -18,6 +18,7 @@ struct Promise {
 
 impl<'a> Model<'a> {
     pub(super) fn check_replicas(&self) {
+        self.jobs.iter().for_each(|job| self.check_repair(job));
         for (index, family) in self.families.iter().enumerate() {
             let is_special = |job: &Tracked<'_>| {
                 job.retry == 0
@@ -45,6 +46,30 @@ impl<'a> Model<'a> {
             times.retain(|at| *at > family.finished && *at < self.history.end);
             times.sort_unstable();
             times.into_iter().any(|at| self.check_count(index, promise, at));
+        }
+    }
+
+    /// Whatever its origin, each job has its own replicas once the cluster has had time for repair.
+    fn check_repair(&self, job: &Tracked<'a>) {
+        if job.retry == 0
+            || job.has_twin
+            || self.members(job.family).any(|job| job.effective(&["DELJOB"]).next().is_some())
+        {
+            return;
+        }
+        let starts = self.timeline.entries.iter().map(|entry| entry.from).filter(|from| *from > job.born());
+        for start in starts.chain([job.born()]) {
+            let at = self.timeline.quiet_for(self.timeline.repair_time, start).saturating_add(1);
+            if at >= self.history.end || !self.survives(job, at) {
+                continue;
+            }
+            let holders = job.between(at, at + SECOND).fold(0, |nodes, sample| nodes | sample.held);
+            let needed = u32::from(job.replicate).min(self.timeline.fewest_staying(at, at + SECOND));
+            if holders.count_ones() < needed && self.timeline.is_quiet(at, at + SECOND) {
+                let text =
+                    format!("[{}] have a copy of {}; {needed} nodes must", show_nodes(holders), job.id);
+                self.report("replicas-not-repaired", at, &job.body, text);
+            }
         }
     }
 
@@ -113,8 +138,8 @@ impl<'a> Model<'a> {
             Some(end) => end == "purged" || !self.timeline.is_quiet(job.born(), at),
         };
         job.born() <= at + SECOND
-            && job.gone() > later
-            && job.at(later).held != 0
+            // A replica that a power loss revives, or that arrives late, begins another life.
+            && job.between(at.max(job.born()), later).all(|sample| sample.held != 0)
             && !is_ending
             && !may_linger()
     }

@@ -1,0 +1,158 @@
+//! The encoding of the messages about the owner and the end of a job.
+//!
+//! | kind        | flags                               | what follows                                          |
+//! |-------------|-------------------------------------|-------------------------------------------------------|
+//! | 21 END      | 1 numbered, 2 successor, 4 uncounted | job ID, 1 byte reason, 4 bytes digest, 4 bytes number |
+//! | 55 STATE    |                                     | reports                                               |
+//! | 56 BID      |                                     | for each: 4 bytes number, 1 byte: 1 for a command, report |
+//! | 57 CONSENT  |                                     | for each: job ID, 4 bytes number of the bid           |
+//! | 58 STORED   |                                     | 4 bytes first number, 4 bytes count                   |
+//! | 59 SETTLED  |                                     | the same                                              |
+//! | 60 STOPPING |                                     |                                                       |
+//!
+//! A report: job ID; 4 bytes term, 2 bytes step, the owner's ID; 1 byte stage; due time: a span plus one, or 0 for never; nacks and
+//! additional deliveries: numbers; number of holders, their IDs, 1 byte: how many have confirmed; extras: as a name.
+
+use super::super::message::{Message, kind};
+use super::super::ownership::{Bid, End, EndRange, JobReport};
+use super::decode::{Input, Taken};
+use super::encode::{head, put_name, put_nodes, put_number, put_with_length};
+use crate::types::ownership::{Ownership, Stage, Version};
+use crate::types::{EndReason, JobId, Millis, UnixMillis};
+
+const NUMBERED: u8 = 1;
+const SUCCESSOR: u8 = 2;
+const UNCOUNTED: u8 = 4;
+
+/// No due time lies further ahead, so that adding to one cannot overflow: about 35,000 years.
+const LONGEST_SPAN: u64 = 1 << 50;
+
+#[inline]
+pub(super) fn encode_end(job: &JobId, end: &End, out: &mut Vec<u8>) {
+    let flags = (u8::from(end.number.is_some()) * NUMBERED)
+        | (u8::from(end.has_successor) * SUCCESSOR)
+        | (u8::from(end.is_uncounted) * UNCOUNTED);
+    let mut bytes = [0; 34];
+    bytes[0] = head(kind::END, flags);
+    bytes[1..25].copy_from_slice(job.bytes());
+    bytes[25] = EndReason::code(end.reason);
+    bytes[26..30].copy_from_slice(&end.digest.to_le_bytes());
+    bytes[30..].copy_from_slice(&end.number.unwrap_or(0).to_le_bytes());
+    out.extend_from_slice(&bytes);
+}
+
+/// False if the message is of another family.
+pub(super) fn encode(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) -> bool {
+    let put_range = |kind: u16, range: &EndRange, out: &mut Vec<u8>| {
+        put_with_length(kind, out, |out| {
+            out.extend([range.first, range.len].map(u32::to_le_bytes).as_flattened())
+        })
+    };
+    match message {
+        Message::State { jobs } => {
+            put_with_length(kind::STATE, out, |out| jobs.iter().for_each(|job| put_report(job, now, out)))
+        }
+        Message::Bids { bids } => put_with_length(kind::BID, out, |out| {
+            for bid in bids {
+                out.extend_from_slice(&bid.number.to_le_bytes());
+                out.push(u8::from(bid.is_for_command));
+                put_report(&bid.report, now, out);
+            }
+        }),
+        Message::Consent { bids } => put_with_length(kind::CONSENT, out, |out| {
+            for (job, number) in bids {
+                out.extend_from_slice(job.bytes());
+                out.extend_from_slice(&number.to_le_bytes());
+            }
+        }),
+        Message::Stored { ends } => put_range(kind::STORED, ends, out),
+        Message::Settled { ends } => put_range(kind::SETTLED, ends, out),
+        Message::Stopping => put_with_length(kind::STOPPING, out, |_| {}),
+        _ => return false,
+    }
+    true
+}
+
+fn put_report(report: &JobReport, now: UnixMillis, out: &mut Vec<u8>) {
+    let record = &report.record;
+    out.extend_from_slice(report.job.bytes());
+    out.extend_from_slice(&record.version.to_bytes());
+    out.push(record.stage as u8);
+    put_number(if record.due.is_never() { 0 } else { record.due.since(now).0 + 1 }, out);
+    put_number(u64::from(record.nacks), out);
+    put_number(u64::from(record.additional_deliveries), out);
+    put_nodes(&report.holders, out);
+    out.push(report.confirmed);
+    put_name(report.extras.bytes(), out);
+}
+
+impl JobReport {
+    /// The form in which a report travels among the extras of a replica.
+    pub(crate) fn to_bytes(&self, now: UnixMillis) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_report(self, now, &mut bytes);
+        bytes
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8], now: UnixMillis) -> Option<JobReport> {
+        Input { rest: bytes, now }.report().ok()
+    }
+}
+
+impl<'a> Input<'a> {
+    #[inline]
+    pub(super) fn end(&mut self, flags: u8) -> Taken<(JobId, End)> {
+        let (job, [reason], digest, number) = (self.job_id()?, self.array()?, self.word()?, self.word()?);
+        let end = End {
+            reason: EndReason::from_code(reason),
+            digest,
+            number: (flags & NUMBERED != 0).then_some(number),
+            has_successor: flags & SUCCESSOR != 0,
+            is_uncounted: flags & UNCOUNTED != 0,
+        };
+        Ok((job, end))
+    }
+
+    /// `None` if this node does not know the kind.
+    pub(super) fn about_ownership(&mut self, message_kind: u16) -> Taken<Option<Message<'a>>> {
+        Ok(Some(match message_kind {
+            kind::STATE => Message::State { jobs: self.list(Input::report)? },
+            kind::BID => Message::Bids { bids: self.list(Input::bid)? },
+            kind::CONSENT => {
+                Message::Consent { bids: self.list(|input| Ok((input.job_id()?, input.word()?)))? }
+            }
+            kind::STORED => Message::Stored { ends: EndRange { first: self.word()?, len: self.word()? } },
+            kind::SETTLED => Message::Settled { ends: EndRange { first: self.word()?, len: self.word()? } },
+            kind::STOPPING => Message::Stopping,
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Items until the end of the message.
+    fn list<T>(&mut self, item: impl Fn(&mut Input<'a>) -> Taken<T>) -> Taken<Vec<T>> {
+        std::iter::from_fn(|| (!self.rest.is_empty()).then(|| item(self))).collect()
+    }
+
+    fn bid(&mut self) -> Taken<Bid> {
+        let (number, [is_for_command]) = (self.word()?, self.array()?);
+        Ok(Bid { number, is_for_command: is_for_command != 0, report: self.report()? })
+    }
+
+    fn report(&mut self) -> Taken<JobReport> {
+        let (job, version, [stage]) = (self.job_id()?, Version::from_bytes(self.array()?), self.array()?);
+        let left = self.number(u64::MAX)?.min(LONGEST_SPAN).checked_sub(1);
+        let record = Ownership {
+            version,
+            stage: Stage::from_number(stage),
+            due: left.map_or(UnixMillis::NEVER, |left| self.now + Millis(left)),
+            nacks: self.number(u64::from(u16::MAX))? as u16,
+            additional_deliveries: self.number(u64::from(u16::MAX))? as u16,
+        };
+        let (holders, [confirmed]) = (self.nodes()?, self.array()?);
+        Ok(JobReport { job, record, holders, confirmed, extras: self.extras()?.to_static() })
+    }
+
+    fn word(&mut self) -> Taken<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+}

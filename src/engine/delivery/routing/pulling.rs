@@ -1,0 +1,102 @@
+//! Workers that always find a job never wait, so the coordinator hears of no demand (`matching.rs`). Their node therefore sends
+//! NEEDJOBS now and then, which only nodes without workers answer. Else the jobs of those nodes would be passed over without bound.
+
+use crate::bus::MAX_JOBS;
+use crate::bus::internal::Message;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::request::GetJob;
+use crate::engine::delivery::Delivery;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::queue::Queue;
+use crate::engine::store::queue::discipline::Taker;
+use crate::types::{NodeIndex, NodeSet};
+
+/// How many jobs are pulled into an empty queue at least.
+const FIRST_PULL: u32 = 8;
+
+impl Delivery {
+    /// Asks all nodes for jobs of a queue that exists.
+    #[cold]
+    pub(in crate::engine::delivery) fn pull(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        self.pull_among(store, store.coordinators.peers(), name, out);
+    }
+
+    fn pull_among(&mut self, store: &mut Store, nodes: NodeSet, name: QueueId, out: &mut Effects) {
+        let (now, nodes) = (store.rt.now, nodes.intersection(store.nodes.current()));
+        let queue = store.queues.open(name, now);
+        let taken = queue.traffic_mut(now).pulls.begin(now);
+        let count = match queue.is_empty() {
+            // Jobs from other nodes are never refused, so they must not fill the queue.
+            _ if queue.policy.has_length_limit() => 1,
+            true => taken.saturating_mul(2).max(FIRST_PULL),
+            // No more than keeps the backlog as it is.
+            false => taken.div_ceil(nodes.len().max(1)).max(1),
+        };
+        if !queue.policy.pause.output && !store.nodes.is_leaving() && !store.is_short_of_memory() {
+            let queue = store.queues.name(name).to_vec().into();
+            self.routing.totals.messages += u64::from(nodes.len());
+            store.nodes.send_all(nodes, &Message::NeedJobs { queue, count: count.min(MAX_JOBS) }, out);
+        }
+    }
+
+    /// A worker has got a job from one of several queues: pulls for those that are empty here.
+    #[inline(never)]
+    pub(in crate::engine::delivery) fn pull_for_empty_queues(
+        &mut self,
+        store: &mut Store,
+        request: &GetJob<'_>,
+        out: &mut Effects,
+    ) {
+        for name in request.queues.iter() {
+            let Some(name) = empty_queue(store, name) else { continue };
+            if store.queues.open(name, store.rt.now).traffic_mut(store.rt.now).pulls.is_due(store.rt.now) {
+                self.pull(store, name, out);
+            }
+        }
+    }
+
+    /// A node has named queues with jobs for workers that fetch by a pattern, and none of those waits.
+    pub(in crate::engine::delivery) fn pull_from(
+        &mut self,
+        store: &mut Store,
+        node: NodeIndex,
+        names: &[Box<[u8]>],
+        out: &mut Effects,
+    ) {
+        for name in names {
+            if let Some(name) = empty_queue(store, name) {
+                self.pull_among(store, NodeSet::only(node), name, out);
+            }
+        }
+    }
+
+    /// Another node pulls.
+    pub(super) fn pulled(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        name: &[u8],
+        count: u32,
+        out: &mut Effects,
+    ) {
+        let now = store.rt.now;
+        let is_unattended = |queue: &Queue| {
+            queue.line.is_empty()
+                && queue.has_next_for(Taker::Node)
+                && queue.traffic.as_ref().is_none_or(|traffic| !traffic.pulls.has_workers(now))
+        };
+        if let Some((name, _)) = store.queues.find_queue(name).filter(|(_, queue)| is_unattended(queue)) {
+            self.give_away(store, name, sender, count.clamp(1, MAX_JOBS) as usize, out);
+            store.ready.push(name);
+        }
+    }
+}
+
+/// The queue of this name, unless jobs wait in it here, or there is no room for it.
+fn empty_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
+    match store.queues.find_queue(name) {
+        Some((name, queue)) => queue.is_empty().then_some(name),
+        None => (!store.refuses_waiting()).then(|| store.queues.intern(name)),
+    }
+}

@@ -1,0 +1,243 @@
+//! Commands that change a job run at its owner: ENQUEUE, NACK, WORKING, and all commands with a token.
+//!
+//! Another holder first acquires the job, which takes a round trip, and runs the command then. A node without a replica forwards it
+//! (`commits.rs`, `fencing.rs`).
+
+use std::collections::BTreeMap;
+
+use super::fencing::{self, WorkerCommand};
+use super::{FeatureSet, commits, replacing, retry, worker};
+use crate::engine::admission::owned::OwnedAdd;
+use crate::engine::admission::unique::Searches;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::Reply;
+use crate::engine::api::request::fenced::FencedAct;
+use crate::engine::api::request::{Attempt, Failure, Request};
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::blocked::WaitsFor;
+use crate::engine::store::Store;
+use crate::engine::store::details::job_ids;
+use crate::types::{ArgList, JobId, KeyMark, Millis, NodeId};
+
+/// What a command does to one job.
+#[derive(Debug)]
+pub(super) enum Act {
+    Enqueue,
+    /// Commits a prepared job whose key is settled.
+    Commit,
+    Worker(WorkerCommand),
+    /// ACKJOB … TOKEN … THEN.
+    Then(Box<OwnedAdd>),
+}
+
+/// Who gets the result.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Caller {
+    Client(ClientId),
+    /// A client that gets the sum over several jobs.
+    Counting(ClientId),
+    Node {
+        id: NodeId,
+        request: u64,
+    },
+    /// A search for a key that is about to replace the job.
+    Key(KeyMark),
+    Nobody,
+}
+
+/// The parts of the engine that such a command needs.
+pub(crate) struct Context<'a> {
+    pub(crate) store: &'a mut Store,
+    pub(crate) replicator: &'a mut Replicator,
+    pub(crate) searches: &'a mut Searches,
+    pub(crate) out: &'a mut Effects,
+}
+
+/// The commands that wait for their jobs, or for the keys of those.
+#[derive(Debug, Default)]
+pub(crate) struct JobCommands {
+    parked: BTreeMap<JobId, Vec<(Caller, Act)>>,
+    tallies: BTreeMap<ClientId, Tally>,
+}
+
+#[derive(Debug, Default)]
+struct Tally {
+    count: i64,
+    open: usize,
+}
+
+impl Context<'_> {
+    /// Whether a command on this job can run now. Otherwise the job is being acquired.
+    #[inline]
+    pub(super) fn has_job(&mut self, id: &JobId) -> bool {
+        self.store.jobs.find(id).is_none_or(|index| self.replicator.acquire(self.store, index, self.out))
+    }
+}
+
+impl JobCommands {
+    /// NACK: replies with the number of jobs that were given back.
+    pub(crate) fn nack(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: ClientId,
+        ids: ArgList<'_>,
+        failure: Failure<'_>,
+        attempt: Attempt,
+    ) {
+        let mut tally = Tally::default();
+        for id in job_ids(ids) {
+            let Some(index) =
+                cx.store.jobs.find(&id).filter(|index| !cx.store.jobs[*index].phase.is_parked())
+            else {
+                continue;
+            };
+            if cx.replicator.acquire(cx.store, index, cx.out) {
+                tally.count +=
+                    i64::from(retry::give_back(cx.store, cx.replicator, index, failure, attempt, cx.out));
+            } else {
+                tally.open += 1;
+                self.park(
+                    id,
+                    Caller::Counting(client),
+                    Act::Worker(WorkerCommand::new(None, FencedAct::Nack(failure), (None, attempt))),
+                );
+            }
+        }
+        self.begin_tally(cx, client, tally);
+    }
+
+    /// WORKING without a token.
+    pub(crate) fn working(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: ClientId,
+        id: Option<JobId>,
+        lease: Option<Millis>,
+        progress: Option<&[u8]>,
+    ) {
+        let is_parked =
+            |id: &JobId| cx.store.jobs.find(id).is_some_and(|index| cx.store.jobs[index].phase.is_parked());
+        match id.filter(|id| !is_parked(id)).filter(|id| !cx.has_job(id)) {
+            Some(id) => {
+                let command =
+                    WorkerCommand::new(None, FencedAct::Working { lease }, (progress, Attempt::Counted));
+                self.block(cx, id, client, Act::Worker(command));
+            }
+            None => cx.out.reply(client, worker::working(cx.store, id, lease, progress)),
+        }
+    }
+
+    /// ENQUEUE: replies with the number of jobs that were queued or committed.
+    pub(crate) fn enqueue(&mut self, cx: &mut Context<'_>, client: ClientId, ids: ArgList<'_>) {
+        commits::commit_elsewhere(cx.store, job_ids(ids), cx.out);
+        let mut tally = Tally::default();
+        for id in job_ids(ids).filter(|id| !commits::is_committed(cx.store, id)).collect::<Vec<_>>() {
+            let result = cx.has_job(&id).then(|| commits::enqueue(cx, &id, Some(client), false));
+            if result.is_none() {
+                self.park(id, Caller::Counting(client), Act::Enqueue);
+            }
+            match result.flatten() {
+                Some(is_queued) => tally.count += i64::from(is_queued),
+                None => tally.open += 1,
+            }
+        }
+        self.begin_tally(cx, client, tally);
+    }
+
+    fn begin_tally(&mut self, cx: &mut Context<'_>, client: ClientId, tally: Tally) {
+        if tally.open == 0 {
+            return cx.out.reply(client, Reply::Int(tally.count));
+        }
+        cx.store.rt.blocked.insert(client, WaitsFor::Nodes);
+        self.tallies.insert(client, tally);
+    }
+
+    fn park(&mut self, id: JobId, caller: Caller, act: Act) {
+        self.parked.entry(id).or_default().push((caller, act));
+    }
+
+    /// A client waits until its job is acquired.
+    pub(super) fn block(&mut self, cx: &mut Context<'_>, id: JobId, client: ClientId, act: Act) {
+        cx.store.rt.blocked.insert(client, WaitsFor::Nodes);
+        self.park(id, Caller::Client(client), act);
+    }
+
+    /// Runs a command as soon as this node owns its job.
+    pub(super) fn submit(&mut self, cx: &mut Context<'_>, id: JobId, caller: Caller, act: Act) {
+        if cx.has_job(&id) { self.run(cx, id, caller, act) } else { self.park(id, caller, act) }
+    }
+
+    /// A job is this node's now, or is over.
+    pub(crate) fn job_acquired(&mut self, cx: &mut Context<'_>, id: JobId) {
+        for (caller, act) in self.parked.remove(&id).unwrap_or_default() {
+            // Another node may have acquired it since.
+            self.submit(cx, id, caller, act);
+        }
+    }
+
+    fn run(&mut self, cx: &mut Context<'_>, id: JobId, caller: Caller, act: Act) {
+        let client =
+            if let Caller::Client(client) | Caller::Counting(client) = caller { Some(client) } else { None };
+        let reply = match act {
+            Act::Enqueue => {
+                commits::enqueue(cx, &id, client, true).map(|is_queued| Reply::Int(is_queued.into()))
+            }
+            Act::Commit => Some(Reply::Int(commits::commit(cx, &id).into())),
+            Act::Worker(command) => Some(command.run(cx, id)),
+            Act::Then(request) => {
+                let client = client.filter(|client| cx.store.rt.blocked.remove(*client).is_some());
+                request.run(|request| {
+                    if let Request::AddUnique(job) = request {
+                        cx.searches.add_unique(cx.store, cx.replicator, client, *job, cx.out);
+                    }
+                });
+                None
+            }
+        };
+        reply.into_iter().for_each(|reply| self.answer(cx, id, caller, reply));
+    }
+
+    pub(super) fn answer(&mut self, cx: &mut Context<'_>, job: JobId, caller: Caller, reply: Reply) {
+        match caller {
+            Caller::Client(client) => cx.store.rt.blocked.answer(client, reply, cx.out),
+            Caller::Counting(client) => {
+                let Some(tally) = self.tallies.get_mut(&client) else { return };
+                tally.count += if let Reply::Int(count) = reply { count } else { 0 };
+                tally.open -= 1;
+                if tally.open == 0 {
+                    cx.store.rt.blocked.answer(client, Reply::Int(tally.count), cx.out);
+                    self.tallies.remove(&client);
+                }
+            }
+            Caller::Node { id, request } => fencing::send_result(cx.store, &id, job, request, &reply, cx.out),
+            Caller::Key(key) => cx.store.emit(replacing::answer(key, job, &reply)),
+            Caller::Nobody => {}
+        }
+    }
+
+    /// All jobs are gone, and so are the searches for their keys.
+    pub(super) fn flush(&mut self, store: &mut Store, out: &mut Effects) {
+        for (client, tally) in std::mem::take(&mut self.tallies) {
+            store.rt.blocked.answer(client, Reply::Int(tally.count), out);
+        }
+    }
+}
+
+impl FeatureSet {
+    /// A client's command that needs the owner of its jobs.
+    pub(crate) fn job_command(&mut self, cx: &mut Context<'_>, client: ClientId, request: Request<'_>) {
+        let commands = &mut self.commands;
+        match request {
+            Request::Enqueue { ids } => commands.enqueue(cx, client, ids),
+            Request::Nack { ids, failure, attempt } => commands.nack(cx, client, ids, failure, attempt),
+            Request::Working { id, lease, progress } => {
+                commands.working(cx, client, id, lease, progress.as_deref())
+            }
+            Request::Fenced(request, progress, attempt) => {
+                self.forwards.fenced(cx, commands, client, &request, (progress.as_deref(), attempt))
+            }
+            _ => unreachable!("the caller has handled the others"),
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Confirming and settling many ends with one message each.
+//!
+//! An END bears a number that counts the ENDs to its receiver. STORED confirms a range of them, and SETTLED lets the receiver forget a
+//! range. An end that is irregular, or whose confirmation is late, is left out of the ranges and goes the way of `collect.rs`.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rand::Rng as _;
+
+use super::super::{Replicator, outcome};
+use super::collect;
+use crate::bus::Notice;
+use crate::bus::internal::{End, EndRange, Message};
+use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::phase::Phase;
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// The shortest time between two rounds of STORED, or of SETTLED, unless a range has this many ends.
+const PERIOD: Millis = Millis(50);
+const LONGEST_RANGE: u32 = 1000;
+/// How long an end waits for its confirmations before later ones are settled without it.
+const PATIENCE: Millis = Millis(500);
+/// How long a receiver remembers the number of an end. By then it has begun to collect by itself.
+const MEMORY: Millis = Millis(2000);
+
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    job: JobIndex,
+    id: JobId,
+    to: NodeSet,
+    at: UnixMillis,
+}
+
+/// The ends between this node and one other.
+#[derive(Debug, Default)]
+struct Peer {
+    /// The numbers of the ends to it that are neither settled nor left out, counted from a random start.
+    open: Option<EndRange>,
+    /// The last of them, which it has not confirmed yet.
+    unconfirmed: VecDeque<(JobIndex, JobId)>,
+    to_settle: Option<EndRange>,
+    /// The ends from it that it has not settled.
+    received: VecDeque<(u32, JobId, UnixMillis)>,
+    to_confirm: Option<EndRange>,
+}
+
+/// When a kind of message is sent next.
+#[derive(Debug, Default)]
+struct Pace {
+    due: Option<UnixMillis>,
+    not_before: UnixMillis,
+}
+
+impl Pace {
+    #[inline]
+    fn request(&mut self, store: &mut Store, at: UnixMillis) {
+        let at = at.max(self.not_before);
+        if self.due.is_none_or(|due| at < due) {
+            self.due = Some(at);
+            store.rt.work_by(at);
+        }
+    }
+
+    fn take_turn(&mut self, now: UnixMillis) -> bool {
+        self.due.take_if(|due| *due <= now).inspect(|_| self.not_before = now + PERIOD).is_some()
+    }
+}
+
+/// The numbered ends of all links.
+#[derive(Debug, Default)]
+pub(crate) struct Numbering {
+    sent: VecDeque<Sent>,
+    peers: BTreeMap<u16, Peer>,
+    confirming: Pace,
+    settling: Pace,
+}
+
+/// Adds a number to a range. Returns the range before it, if that is to be sent first.
+#[inline]
+fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
+    match range {
+        Some(range) if range.next() == number && range.len < LONGEST_RANGE => {
+            range.len += 1;
+            None
+        }
+        _ => range.replace(EndRange { first: number, len: 1 }),
+    }
+}
+
+fn send(store: &mut Store, node: u16, message: Message<'static>, out: &mut Effects) {
+    store.hold_replies(Hold::Policy);
+    store.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
+}
+
+/// The ended job of an entry, if it is still here.
+#[inline]
+fn ended(store: &Store, index: JobIndex, id: &JobId) -> bool {
+    store.jobs.get(index).is_some_and(|job| job.id == *id && job.phase == Phase::Ended)
+}
+
+impl Numbering {
+    pub(in crate::engine::replication) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.confirming.due.into_iter().chain(self.settling.due).min()
+    }
+
+    /// Leaves all ends to their timers.
+    pub(in crate::engine::replication) fn reset(&mut self, store: &mut Store) {
+        for sent in std::mem::take(self).sent {
+            if ended(store, sent.job, &sent.id) {
+                store.jobs[sent.job].flags.remove(JobFlags::NUMBERED);
+            }
+        }
+    }
+
+    /// This node has stored an end.
+    #[inline]
+    pub(super) fn note_stored(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        number: u32,
+        id: JobId,
+        out: &mut Effects,
+    ) {
+        let (peer, now) = (self.peers.entry(sender.0).or_default(), store.rt.now);
+        peer.received.push_back((number, id, now));
+        if let Some(ends) = extend(&mut peer.to_confirm, number) {
+            send(store, sender.0, Message::Stored { ends }, out);
+        }
+        self.confirming.request(store, now);
+    }
+
+    pub(in crate::engine::replication) fn go_on(&mut self, store: &mut Store, out: &mut Effects) {
+        let now = store.rt.now;
+        if self.confirming.take_turn(now) {
+            for (node, peer) in &mut self.peers {
+                while peer.received.pop_front_if(|(.., at)| now.since(*at) > MEMORY).is_some() {}
+                peer.to_confirm
+                    .take()
+                    .into_iter()
+                    .for_each(|ends| send(store, *node, Message::Stored { ends }, out));
+            }
+        }
+        if self.settling.take_turn(now) {
+            self.settle(store, out);
+            for (node, peer) in &mut self.peers {
+                peer.to_settle
+                    .take()
+                    .into_iter()
+                    .for_each(|ends| send(store, *node, Message::Settled { ends }, out));
+            }
+            if let Some(oldest) = self.sent.front() {
+                self.settling.request(store, oldest.at + PATIENCE);
+            }
+        }
+    }
+
+    /// Forgets the oldest ends as far as all holders have confirmed them.
+    fn settle(&mut self, store: &mut Store, out: &mut Effects) {
+        while let Some(&Sent { job: index, id, to, at }) = self.sent.front() {
+            let is_here = ended(store, index, &id);
+            let is_settled = is_here && collect::is_collected(store, index);
+            let is_awaited = is_here && !is_settled && store.jobs[index].flags.contains(JobFlags::NUMBERED);
+            if is_awaited && store.rt.now < at + PATIENCE {
+                return;
+            }
+            self.sent.pop_front();
+            for node in to.iter() {
+                let peer = self.peers.get_mut(&node.0).expect("an end was sent to it");
+                let open = peer.open.as_mut().expect("an end was sent to it");
+                let number = open.first;
+                *open = EndRange { first: number.wrapping_add(1), len: open.len - 1 };
+                // It may still confirm an end that was left out.
+                if peer.unconfirmed.len() > open.len as usize {
+                    peer.unconfirmed.pop_front();
+                }
+                if let Some(ends) = is_settled.then(|| extend(&mut peer.to_settle, number)).flatten() {
+                    send(store, node.0, Message::Settled { ends }, out);
+                }
+            }
+            if is_settled {
+                store.tell_all(store.jobs[index].holders().without(to), id, Notice::DelJob, out);
+                store.bury(index);
+            } else if is_here {
+                store.jobs[index].flags.remove(JobFlags::NUMBERED);
+            }
+        }
+    }
+}
+
+impl Replicator {
+    /// Tells the other holders of a job that has just ended here.
+    #[inline]
+    pub(super) fn spread_end(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let job = &mut store.jobs[index];
+        let (id, reason, holders) = (job.id, job.end_reason(), job.holders());
+        let to = holders.without(NodeSet::only(NodeIndex::MYSELF));
+        if !store.nodes.current().contains_all(to) || reason.is_some_and(super::super::handoff::has_successor)
+        {
+            return collect::collect(store, index, out);
+        }
+        job.flags.insert(JobFlags::NUMBERED);
+        // First, on the same link: who confirms the end knows the result.
+        outcome::tell_outcome(store, to, id, out);
+        let digest = collect::digest_of(store, holders);
+        for node in to.iter() {
+            let peer = self.numbering.peers.entry(node.0).or_default();
+            let open = peer.open.get_or_insert_with(|| EndRange { first: store.rt.rng.next_u32(), len: 0 });
+            let end =
+                End { reason, digest, number: Some(open.next()), has_successor: false, is_uncounted: false };
+            open.len += 1;
+            peer.unconfirmed.push_back((index, id));
+            store.nodes.send(node, Outgoing::End { job: id, end }, out);
+        }
+        self.numbering.sent.push_back(Sent { job: index, id, to, at: store.rt.now });
+        self.numbering.settling.request(store, store.rt.now + PATIENCE);
+        collect::collect_later(store, index);
+    }
+
+    /// STORED.
+    pub(crate) fn stored_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        ends: EndRange,
+        out: &mut Effects,
+    ) {
+        let Some(Peer { open: Some(open), unconfirmed, .. }) = self.numbering.peers.get_mut(&sender.0) else {
+            return;
+        };
+        // The numbers in the list end where the open ones do.
+        let behind = open.next().wrapping_sub(ends.next()) as usize;
+        while unconfirmed.len() > behind {
+            let number = open.next().wrapping_sub(unconfirmed.len() as u32);
+            let (index, id) = unconfirmed.pop_front().expect("it is not empty");
+            if ends.contains(number)
+                && ended(store, index, &id)
+                && store.jobs[index].flags.contains(JobFlags::NUMBERED)
+            {
+                store.confirm_end(index, NodeSet::only(sender));
+            }
+        }
+        self.numbering.settle(store, out);
+        if self.numbering.peers.values().any(|peer| peer.to_settle.is_some()) {
+            self.numbering.settling.request(store, store.rt.now);
+        }
+    }
+
+    /// SETTLED.
+    pub(crate) fn settled_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        ends: EndRange,
+        out: &mut Effects,
+    ) {
+        let Some(peer) = self.numbering.peers.get_mut(&sender.0) else { return };
+        let count =
+            peer.received.iter().rposition(|(number, ..)| ends.contains(*number)).map_or(0, |last| last + 1);
+        let settled = peer.received.drain(..count).filter(|(number, ..)| ends.contains(*number));
+        for id in settled.map(|(_, id, _)| id).collect::<Vec<_>>() {
+            self.del_job_message(store, id, out);
+        }
+    }
+}

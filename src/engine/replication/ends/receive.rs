@@ -1,0 +1,196 @@
+//! Another node says that a job is over.
+
+use super::super::{Replicator, handoff};
+use super::collect;
+use crate::bus::Notice;
+use crate::bus::internal::{End, Message};
+use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::reply::Refusal;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::phase::Phase;
+use crate::types::{EndReason, JobId, NodeId, NodeIndex, NodeSet};
+
+/// Of two ends that holders have made at the same time, all nodes report the one that comes first here, or else their own.
+const RANKS: [EndReason; 5] = [
+    EndReason::Distributed,
+    EndReason::Moved,
+    EndReason::Acknowledged,
+    EndReason::Dead,
+    EndReason::Cancelled,
+];
+
+/// A job that may be over already ends again. True if that changes the reason which this node reports. Unless the end
+/// `is_concurrent`, only the success of a worker whose job was given up does.
+pub(super) fn revise(store: &mut Store, id: JobId, why: EndReason, is_concurrent: bool) -> bool {
+    let Some(known) = store.known_end(&id) else { return false };
+    let rank = |why| RANKS.iter().position(|ranked| *ranked == why).unwrap_or(RANKS.len());
+    let is_better = if is_concurrent {
+        rank(why) < rank(known)
+    } else {
+        (why, known) == (EndReason::Acknowledged, EndReason::Dead)
+    };
+    if is_better {
+        store.revise_end(id, why);
+    }
+    is_better
+}
+
+/// What has come of an end.
+pub(in crate::engine::replication) enum Taken {
+    /// The job is over here too, and the sender awaits a confirmation.
+    Ended { index: JobIndex, is_news: bool },
+    /// The sender has its answer, or is to get none.
+    Answered,
+}
+
+impl Replicator {
+    /// END.
+    pub(crate) fn end_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        end: End,
+        out: &mut Effects,
+    ) {
+        let Taken::Ended { index, is_news } = self.take_end(store, sender, id, end, out) else { return };
+        if is_news {
+            collect::collect_later(store, index);
+        }
+        match end.number {
+            Some(number)
+                if is_news && end.digest == collect::digest_of(store, store.jobs[index].holders()) =>
+            {
+                self.numbering.note_stored(store, sender, number, id, out)
+            }
+            _ => confirm(store, sender, index, end.digest, out),
+        }
+    }
+
+    /// Ends a job on another node's word, in whichever protocol that came.
+    pub(in crate::engine::replication) fn take_end(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        end: End,
+        out: &mut Effects,
+    ) -> Taken {
+        let (is_done, is_holder) = (end.reason == Some(EndReason::Acknowledged), end.digest != 0);
+        store.hold_replies(Hold::Policy);
+        if is_done {
+            self.withdraw_letter(store, &id, out);
+        } else if end.reason == Some(EndReason::Cancelled) {
+            self.note_cancelled(store, &id, out);
+        }
+        let found = store.jobs.find(&id);
+        if let Some(why) =
+            end.reason.filter(|_| found.is_none_or(|index| store.jobs[index].phase == Phase::Ended))
+        {
+            revise(store, id, why, is_holder);
+        }
+        let Some(index) = found.filter(|index| !is_holder || !store.jobs[*index].is_dummy()) else {
+            // The sender knows the holders, and collects.
+            found.into_iter().for_each(|dummy| store.drop_record(dummy));
+            self.end_of_unknown(store, sender, id, end, out);
+            return Taken::Answered;
+        };
+        if store.jobs[index].phase == Phase::Replicating {
+            self.ended_while_replicating(store, index, is_done, out);
+            if store.jobs.find(&id) != Some(index) {
+                store.tell(sender, id, Notice::GotAck { known: true }, out);
+                return Taken::Answered;
+            }
+        }
+        if end.has_successor && handoff::keep_until_replaced(store, sender, index) {
+            return Taken::Answered;
+        }
+        if let Some(why) = end.reason.filter(|_| end.is_uncounted && store.is_counted_here(index)) {
+            store.count_end(index, why);
+        }
+        let is_news = store.acknowledged_elsewhere(index, end.reason);
+        self.bids.settle(store, &id);
+        if is_holder {
+            store.add_holders(index, NodeSet::only(sender));
+        }
+        Taken::Ended { index, is_news }
+    }
+
+    fn end_of_unknown(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        end: End,
+        out: &mut Effects,
+    ) {
+        // A copy of it may still be on its way here.
+        let reason = store.known_end(&id).or(end.reason);
+        store.recently_removed.insert_with(id, reason, store.rt.now);
+        if end.reason == Some(EndReason::Acknowledged) && !id.is_at_least_once() {
+            handoff::refuse_late_letter(store, &id);
+        }
+        if end.digest != 0 {
+            self.name_possible_takers(store, sender, id, out);
+        }
+        store.tell(sender, id, Notice::GotAck { known: false }, out);
+    }
+
+    /// DELJOB: the job is to be forgotten, whatever its state.
+    pub(crate) fn del_job_message(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
+        let Some(index) = store.jobs.find(&id) else {
+            return store.recently_removed.insert(id, store.rt.now);
+        };
+        let job = &store.jobs[index];
+        match job.phase {
+            Phase::Replicating => {
+                store.recently_removed.insert(id, store.rt.now);
+                return self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
+            }
+            Phase::Ended => {}
+            // A client has ended it at a node that does not hold it.
+            _ if store.cancelled.contains(&id, store.rt.now) => {
+                store.record_outcome(index, EndReason::Cancelled)
+            }
+            _ if job.flags.contains(JobFlags::DELIVERED) => {
+                store.record_outcome(index, EndReason::Acknowledged)
+            }
+            _ => {}
+        }
+        store.bury(index);
+        self.bids.settle(store, &id);
+    }
+}
+
+/// Confirms one end. A sender whose digest differs is told the holders, since lists of equal length may differ.
+pub(in crate::engine::replication) fn confirm(
+    store: &mut Store,
+    sender: NodeIndex,
+    index: JobIndex,
+    digest: u32,
+    out: &mut Effects,
+) {
+    let job = &store.jobs[index];
+    let (id, holders, is_dummy) = (job.id, job.holders(), job.is_dummy());
+    if digest != 0 && digest != collect::digest_of(store, holders) {
+        // On a new link that cannot be said yet. The sender repeats the end.
+        if !store.nodes.extended().contains(sender) {
+            return;
+        }
+        let nodes: Vec<NodeId> = holders.iter().map(|node| store.nodes.id(node)).collect();
+        store.nodes.send(
+            sender,
+            Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
+            out,
+        );
+    }
+    // A dummy of ours proves nothing: it must not make the sender stop looking.
+    store.tell(sender, id, Notice::GotAck { known: !is_dummy }, out);
+    // A sender that knows only of the end leaves the rest to this node.
+    if digest == 0 && !is_dummy {
+        store.confirm_end(index, NodeSet::only(sender));
+        collect::collect(store, index, out);
+    }
+}

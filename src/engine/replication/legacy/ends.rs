@@ -1,0 +1,132 @@
+//! The end of a job as legacy nodes tell it: SETACK, with one bit for the reason. ENDED or CANCELLED may come ahead of it.
+
+use super::super::Replicator;
+use super::super::ends::collect;
+use super::super::ends::receive::{self, Taken};
+use crate::bus::Notice;
+use crate::bus::internal::{End, Message};
+use crate::engine::api::effect::Effects;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::outcomes::successor_of;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::TARGETS;
+use crate::types::{Derivation, EndReason, JobId, NodeIndex, NodeSet};
+
+/// Tells these nodes that a job is over, and wants to hear that they know.
+pub(in crate::engine::replication) fn tell_end(
+    store: &mut Store,
+    nodes: NodeSet,
+    index: JobIndex,
+    digest: u32,
+    out: &mut Effects,
+) {
+    if nodes.is_empty() {
+        return;
+    }
+    let job = &store.jobs[index];
+    let (id, nodes_known, done) = (job.id, job.holders().len(), job.flags.contains(JobFlags::DONE));
+    if let Some(why @ (EndReason::Dropped | EndReason::Unanswered)) = job.end_reason() {
+        tell_reason(store, nodes, id, why, out);
+    }
+    store.tell_all(nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
+}
+
+pub(in crate::engine::replication) fn tell_reason(
+    store: &mut Store,
+    nodes: NodeSet,
+    job: JobId,
+    reason: EndReason,
+    out: &mut Effects,
+) {
+    store.send_if_supported(nodes, &Message::Ended { job, reason }, out);
+}
+
+/// A worker has done an at-most-once job that this node does not know. Only SETACK says so.
+pub(in crate::engine::replication) fn tell_done_once(
+    store: &mut Store,
+    nodes: NodeSet,
+    id: JobId,
+    out: &mut Effects,
+) {
+    let extended = nodes.intersection(store.nodes.extended());
+    store.tell_all(extended, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
+    store.tell_all(nodes.without(extended), id, Notice::DelJob, out);
+}
+
+/// A job is over of which this node has no record any more.
+pub(in crate::engine::replication) fn tell_gone(
+    store: &mut Store,
+    node: NodeIndex,
+    id: JobId,
+    out: &mut Effects,
+) {
+    store.tell(node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
+}
+
+/// The most likely reason for a SETACK.
+pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) -> Option<EndReason> {
+    let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+    let is_for_topic =
+        job.is_some_and(|job| job.has_extras() && store.jobs.extras(job).get(TARGETS).is_some());
+    let goes_on = |why| store.remembers(&successor_of(id, why));
+    Some(match done {
+        // A node that does not hold a job passes on any ACKJOB as done, which commits nothing.
+        true if is_for_topic && (is_holder || job.is_some_and(|job| job.phase != Phase::Prepared)) => {
+            EndReason::Distributed
+        }
+        true => EndReason::Acknowledged,
+        false if store.cancelled.contains(id, store.rt.now) => EndReason::Cancelled,
+        false if goes_on(Derivation::DeadLetter) => EndReason::Dead,
+        false if goes_on(Derivation::Move) => EndReason::Moved,
+        false => return None,
+    })
+}
+
+impl Replicator {
+    /// ENDED.
+    pub(super) fn reason_message(&mut self, store: &mut Store, id: JobId, why: EndReason, out: &mut Effects) {
+        if why == EndReason::Acknowledged {
+            return self.withdraw_letter(store, &id, out);
+        }
+        if let Some(index) =
+            store.jobs.find(&id).filter(|index| store.jobs[*index].phase != Phase::Replicating)
+            && store.acknowledged_elsewhere(index, Some(why))
+        {
+            collect::collect_later(store, index);
+        }
+    }
+
+    /// SETACK. RC1 tells no digest, only how many holders it knows: the one that knows most collects.
+    pub(super) fn set_ack(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        (nodes_known, digest): (u32, u32),
+        done: bool,
+        out: &mut Effects,
+    ) {
+        let is_holder = nodes_known > 0;
+        let reason = reason_of(store, &id, is_holder, done);
+        let end = End {
+            reason,
+            digest: digest.max(is_holder.into()),
+            number: None,
+            has_successor: false,
+            is_uncounted: done && !is_holder,
+        };
+        let Taken::Ended { index, is_news } = self.take_end(store, sender, id, end, out) else { return };
+        if is_news {
+            collect::collect_later(store, index);
+        }
+        if !is_holder || digest != 0 && store.nodes.extended().contains(sender) {
+            receive::confirm(store, sender, index, digest, out);
+        } else if store.jobs[index].holders().len() <= nodes_known {
+            store.tell(sender, id, Notice::GotAck { known: true }, out);
+        } else {
+            collect::collect(store, index, out);
+        }
+    }
+}

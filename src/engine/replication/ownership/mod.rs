@@ -1,0 +1,334 @@
+//! Each job has one owner, which alone queues, delivers and times it (docs/internals/protocol/jobs.md, "Ownership").
+//!
+//! This file spreads and merges ownership records. `transfer.rs` hands a job to another node, `bids.rs` takes one, and
+//! `takeover.rs` decides when.
+
+pub(super) mod bids;
+#[cfg(test)]
+mod model;
+mod recheck;
+pub(crate) mod rules;
+pub(super) mod takeover;
+pub(crate) mod transfer;
+
+use super::ends::collect;
+use super::{Replicator, cancel, legacy, repair};
+use crate::bus::Counts;
+use crate::bus::internal::{JobReport, Message};
+use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::Job;
+use crate::engine::store::journal::Change;
+use crate::engine::store::phase::Phase;
+use crate::types::extras::{PROGRESS, TOKEN};
+use crate::types::ownership::{Ownership, Stage, Version};
+use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
+use rules::{Merge, Role};
+
+/// Tells those of these nodes that speak the protocol what this node knows of a job.
+pub(crate) fn report(store: &mut Store, nodes: NodeSet, index: JobIndex) {
+    let nodes = nodes.intersection(store.nodes.current());
+    if !nodes.is_empty() {
+        let report = issue_report(store, index);
+        nodes.iter().for_each(|node| store.outbox.report(node, report.clone()));
+    }
+}
+
+/// The same for a node that has just spoken the protocol, whatever this node's link to it has heard so far.
+fn report_back(store: &mut Store, node: NodeIndex, index: JobIndex) {
+    let report = issue_report(store, index);
+    store.outbox.report(node, report);
+}
+
+fn issue_report(store: &mut Store, index: JobIndex) -> JobReport {
+    // Nobody would adopt an implied record.
+    if store.jobs[index].is_owned() && store.ownership_of(index).version.is_implied() {
+        store.next_step(index);
+    }
+    if store.jobs[index].is_at_most_once() {
+        store.hold_replies(Hold::Policy);
+    }
+    store.report_of(index)
+}
+
+/// Tells all holders of a change that this node has made as the owner.
+pub(crate) fn announce(store: &mut Store, id: &JobId, counts: Counts, out: &mut Effects) {
+    if let Some(index) = store.jobs.find(id).filter(|index| store.jobs[*index].phase != Phase::Ended) {
+        let holders = store.jobs[index].holders();
+        report(store, holders, index);
+        legacy::announce(store, holders.intersection(store.nodes.legacy()), index, counts, out);
+    }
+}
+
+/// This node is about to stop. Whatever it has not announced as leased, the other holders may deliver at once.
+pub(crate) fn announce_stop(store: &mut Store, out: &mut Effects) {
+    if store.nodes.is_alone() {
+        return;
+    }
+    if store.count_in(Phase::Leased) > 0 {
+        let leased = store.jobs.iter().filter(|(_, job)| job.is_leased(store.rt.now));
+        for id in leased.map(|(_, job)| job.id).collect::<Vec<_>>() {
+            announce(store, &id, Counts::NONE, out);
+        }
+    }
+    store.flush_outbox(out);
+    store.nodes.send_all(store.nodes.current(), &Message::Stopping, out);
+}
+
+/// The job that a node speaks of, unless it is over or not here. Then the node is told so.
+pub(crate) fn live_job(
+    store: &mut Store,
+    sender: NodeIndex,
+    id: JobId,
+    out: &mut Effects,
+) -> Option<JobIndex> {
+    match store.jobs.find(&id) {
+        Some(index) if store.jobs[index].phase == Phase::Ended => {
+            collect::tell_of_end(store, sender, index, out)
+        }
+        Some(index) => return Some(index),
+        None => disown(store, sender, id, out),
+    }
+    None
+}
+
+/// Tells a node that a job is not here: it is over, or this node has no replica of it.
+pub(crate) fn disown(store: &mut Store, node: NodeIndex, id: JobId, out: &mut Effects) {
+    if store.recently_removed.contains(&id, store.rt.now) {
+        return collect::answer_for_the_gone(store, node, id, out);
+    }
+    // That counts as consent to any bid, so a transfer that is still on its way here is void.
+    store.disowned.insert(id, store.rt.now);
+    if store.nodes.current().intersection(store.nodes.linked()).contains(node) {
+        store.outbox.lack(node, id);
+    } else if !legacy::disown(store, node, id, out) {
+        store.references.note_unanswered(node);
+    }
+}
+
+fn role(job: &Job, told: &Ownership, now: UnixMillis) -> Role {
+    if job.is_owned() {
+        // A takeover counts one attempt. Anything more means that the worker has given the job back, or has a successor.
+        let outlasts = !matches!(told.stage, Stage::Leased | Stage::HandingOff)
+            && told.nacks <= job.nacks
+            && told.additional_deliveries <= job.additional_deliveries.saturating_add(1);
+        let is_undone = told.stage == Stage::Prepared && job.phase != Phase::Prepared;
+        Role::Owner { defends: job.is_leased(now) && outlasts || is_undone }
+    } else if job.has_announcing_owner() || job.is_at_most_once() {
+        Role::Replica { contested: job.is_contested() && !job.is_at_most_once() }
+    } else {
+        Role::Timed { knows_owner: job.owner().is_some() }
+    }
+}
+
+impl Replicator {
+    /// STATE.
+    pub(crate) fn state_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        jobs: &[JobReport],
+        out: &mut Effects,
+    ) {
+        for told in jobs {
+            let Some(index) = live_job(store, sender, told.job, out) else { continue };
+            if store.is_purged(&store.jobs[index]) {
+                cancel::refuse_purged(store, sender, told.job, out);
+                continue;
+            }
+            let (was_stub, was_owned) = (store.jobs[index].is_stub(), store.jobs[index].is_owned());
+            let merged = self.merge_report(store, sender, index, told);
+            let job = &store.jobs[index];
+            let is_needless = job.is_at_most_once()
+                && !job.is_owned()
+                && !job.is_stub()
+                && (was_owned || self.drain.has_waited_for_terms(store.rt.now));
+            if was_stub && merged == Merge::Follow || is_needless {
+                store.drop_record(index);
+            }
+        }
+    }
+
+    /// Takes in what another node knows of a job that is not over here.
+    pub(super) fn merge_report(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        index: JobIndex,
+        told: &JobReport,
+    ) -> Merge {
+        let (me, record, job) = (store.nodes.me(), &told.record, &store.jobs[index]);
+        if job.phase == Phase::Replicating {
+            if ![me, Version::UNKNOWN_OWNER].contains(&record.version.owner) && !job.is_at_most_once() {
+                store.contest(index);
+            }
+            return Merge::Ignore;
+        }
+        let merged = rules::merge(
+            me,
+            role(job, record, store.rt.now),
+            &store.ownership_of(index).version,
+            &record.version,
+        );
+        let confirmed = learn_holders(store, sender, index, told);
+        match merged {
+            Merge::Ignore => {}
+            Merge::Correct => {
+                merge_counters(store, index, told);
+                report_back(store, sender, index);
+            }
+            Merge::Reassert => store.reassert(index, rules::term_after_bid(record.version.term)),
+            Merge::Doubt if store.jobs[index].is_at_most_once() => {}
+            Merge::Doubt => {
+                let job = &store.jobs[index];
+                store.doubt_ownership(index, job.stage(), job.requeue_at);
+                self.record_changed(store, sender, index);
+            }
+            Merge::Follow
+                if record.version.owner == Version::UNKNOWN_OWNER && record.version.is_implied() => {}
+            Merge::Follow => {
+                follow(store, index, told);
+                self.record_changed(store, sender, index);
+            }
+            Merge::Assume => {
+                follow(store, index, told);
+                store.doubt(index, store.jobs[index].holders().without(confirmed));
+                self.take_transfer(store, sender, index, record);
+            }
+        }
+        merged
+    }
+
+    /// The owner has issued a term to this node.
+    fn take_transfer(&mut self, store: &mut Store, sender: NodeIndex, index: JobIndex, record: &Ownership) {
+        store.assume_ownership(index, record.version.term, record.stage);
+        let job = &store.jobs[index];
+        let (id, queue, created) = (job.id, job.queue, job.ctime.millis());
+        if job.is_at_most_once() {
+            // The sender drops its stub when it sees the first step of this term.
+            store.remove_holders(index, NodeSet::only(sender));
+            report_back(store, sender, index);
+        } else if record.stage != Stage::Waiting {
+            store.announce(index, Counts::NONE);
+        }
+        if store.jobs[index].phase == Phase::Queued {
+            store.emit(Event::JobArrived { queue, created, from: sender });
+        }
+        repair::check_replicas(store, index);
+        self.bids.settle(store, &id);
+    }
+
+    /// A replica has a new record, so an open bid is out of date.
+    fn record_changed(&mut self, store: &mut Store, sender: NodeIndex, index: JobIndex) {
+        let job = &store.jobs[index];
+        if self.bids.withdraw(&job.id)
+            && let Some(owner) = job.owner().filter(|owner| *owner != sender)
+        {
+            // The reason for the bid may have been that this very owner lacks the job.
+            report(store, NodeSet::only(owner), index);
+        }
+        self.watch(store, index);
+    }
+
+    /// A holder has dropped its replica without a successor. True if it was the owner: the job then waits for its retry time.
+    pub(super) fn owner_has_deleted(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        index: JobIndex,
+    ) -> bool {
+        let job = &store.jobs[index];
+        let was_owner = job.phase != Phase::Ended
+            && job.owner() == Some(sender)
+            && job.has_announcing_owner()
+            && !job.is_at_most_once();
+        if was_owner {
+            store.follow_legacy(index, None, job.stage(), job.requeue_at.max(store.rt.now + job.patience()));
+            self.watch(store, index);
+        }
+        was_owner
+    }
+
+    /// LACKJOBS: a node has no replica of a job.
+    pub(crate) fn lack_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        out: &mut Effects,
+    ) {
+        let Some(index) = store.jobs.find(&id).filter(|index| store.jobs[*index].phase != Phase::Ended)
+        else {
+            return;
+        };
+        let job = &store.jobs[index];
+        let is_owner = job.owner() == Some(sender);
+        if job.is_at_most_once() && is_owner {
+            // It may have delivered the job.
+            return store.drop_record(index);
+        }
+        if is_owner && transfer::repeat_with_job(store, index, sender, out) {
+            return;
+        }
+        store.doubt(index, NodeSet::only(sender));
+        if is_owner && store.jobs[index].has_announcing_owner() && store.nodes.current().contains(sender) {
+            store.forget_owner(index);
+            self.watch(store, index);
+        }
+        repair::check_replicas(store, index);
+        self.count_answer(store, index, sender, None);
+    }
+}
+
+fn follow(store: &mut Store, index: JobIndex, told: &JobReport) {
+    store.follow(index, &told.record);
+    if !told.extras.is_empty() || store.jobs[index].has_extras() {
+        store.adopt_failures(index, &told.extras);
+        store.set_progress(index, told.extras.get(PROGRESS).unwrap_or_default());
+        if let Some(token) = told
+            .extras
+            .get(TOKEN)
+            .filter(|_| told.extras.number(TOKEN) > store.jobs.extras_at(index).number(TOKEN))
+        {
+            store.jobs.set_extra(index, TOKEN, token);
+        }
+    }
+}
+
+/// The loser of a conflict between two owners may have counted more attempts than the winner.
+fn merge_counters(store: &mut Store, index: JobIndex, told: &JobReport) {
+    let (job, record) = (&mut store.jobs[index], &told.record);
+    if job.stage() == Stage::Leased || record.stage == Stage::Prepared {
+        return;
+    }
+    if record.nacks > job.nacks || record.additional_deliveries > job.additional_deliveries {
+        job.nacks = job.nacks.max(record.nacks);
+        job.additional_deliveries = job.additional_deliveries.max(record.additional_deliveries);
+        store.mark_changed(index, Change::Standing);
+    }
+    store.merge_failures(index, &told.extras);
+}
+
+/// Adds the holders that a report names. Returns those that it says have confirmed their replicas, and this node.
+fn learn_holders(store: &mut Store, sender: NodeIndex, index: JobIndex, told: &JobReport) -> NodeSet {
+    let (job, myself) = (&store.jobs[index], NodeSet::only(NodeIndex::MYSELF));
+    if job.is_at_most_once() {
+        return myself;
+    }
+    let (known, is_owned) = (job.holders(), job.is_owned());
+    let confirmed = match told.holders.len() {
+        0 if known.len() <= u32::from(job.replicate) => known,
+        0 => NodeSet::only(sender),
+        len => store.rows_of(&told.holders[..len.min(told.confirmed.into())]),
+    };
+    let version = told.record.version;
+    let owner = store.nodes.find_member(&version.owner).filter(|_| version.term > 0);
+    let named = store.rows_of(&told.holders).union(owner.map_or(NodeSet::EMPTY, NodeSet::only));
+    store.add_holders(index, named);
+    if !is_owned {
+        store.confirm_replicas(index, confirmed.without(known));
+    }
+    confirmed.union(myself)
+}

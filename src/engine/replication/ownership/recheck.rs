@@ -1,0 +1,57 @@
+//! A slow pass that shows overdue replicas to their owners, at a rate that does not depend on the backlog.
+//!
+//! Links that come up start a full comparison (`resync.rs`). This pass finds what happened without one: a frame that was dropped
+//! as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own replicas here.
+
+use super::report;
+use crate::engine::store::Store;
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::phase::Phase;
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// One piece in this time, which reports so many jobs at most.
+const PERIOD: Millis = Millis(1000);
+const REPORTS_PER_PERIOD: usize = 100;
+/// The limits of the time from the start of one pass to that of the next, unless the pass itself takes longer.
+const SHORTEST_PAUSE: Millis = Millis(5000);
+const LONGEST_PAUSE: Millis = Millis(60_000);
+
+#[derive(Debug, Default)]
+pub(super) struct Recheck {
+    /// The owners of the replicas that the pass has met, or that have come since it began.
+    pub(super) seen: NodeSet,
+    scan: JobScan,
+    began_at: UnixMillis,
+    next_at: UnixMillis,
+}
+
+impl Recheck {
+    /// Does the next piece if it is due. Returns those of the `watched` nodes that may still own replicas.
+    pub(super) fn go_on(&mut self, store: &mut Store, watched: NodeSet, patience: Millis) -> NodeSet {
+        let now = store.rt.now;
+        if store.jobs.len() == 0 {
+            *self = Recheck::default();
+            return NodeSet::EMPTY;
+        }
+        if self.next_at > now
+            || !self.scan.is_running()
+                && now.since(self.began_at) < patience.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+        {
+            return watched;
+        }
+        if !self.scan.is_running() {
+            (self.scan, self.began_at, self.seen) = (JobScan::START, now, NodeSet::EMPTY);
+        }
+        self.next_at = now + PERIOD;
+        let overdue = self.scan.next(&store.jobs, store.scan_slots.take(), REPORTS_PER_PERIOD, |job| {
+            let owner = job.owner().filter(|owner| *owner != NodeIndex::MYSELF && job.phase != Phase::Ended);
+            let Some(owner) = owner.filter(|_| job.has_announcing_owner()) else { return false };
+            self.seen.insert(owner);
+            job.requeue_at <= now && !job.is_at_most_once()
+        });
+        for index in overdue {
+            report(store, store.jobs[index].owner().map_or(NodeSet::EMPTY, NodeSet::only), index);
+        }
+        if self.scan.is_running() { watched } else { watched.intersection(self.seen) }
+    }
+}

@@ -1,0 +1,356 @@
+//! When a holder bids for a job (docs/internals/protocol/jobs.md, "Takeover").
+//!
+//! Replicas run no timers while their owner answers pings. When it falls silent, a pass sets a timer for each of them. When it is
+//! gone, the pass lists them all at once. Bids go out from the oldest job of each queue in turn, while the pass is still running.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+
+use super::super::Replicator;
+use super::bids::WARNING_TIME;
+use super::recheck::Recheck;
+use super::rules::Rank;
+use super::transfer;
+use crate::engine::api::effect::Effects;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::store::Store;
+use crate::engine::store::job::{Job, SHORTEST_PATIENCE};
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::lifecycle::ownership::Todo;
+use crate::engine::store::phase::Phase;
+use crate::types::ownership::{Stage, Version};
+use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How often the owners are looked at.
+const TICK: Millis = Millis(100);
+/// The longest time between two pings to an owner.
+const PING_INTERVAL: Millis = Millis(1000);
+/// The shortest time for which a ping is unanswered before its node counts as silent.
+const SHORTEST_SILENCE: Millis = Millis(250);
+/// How long a ping is unanswered before its node loses the jobs that were sent to it after its last answer.
+const RECALL_AFTER: Millis = Millis(2000);
+/// Widest addition to a timer, so that the holders of a job do not bid at the same instant.
+const JITTER: u64 = 500;
+/// How long a holder leaves a job to one that ranks higher.
+const PRECEDENCE: Millis = Millis(1000);
+/// How long after a start a holder that is not a member has to meet this node.
+const TIME_TO_MEET: Millis = Millis(3000);
+const BIDS_AT_ONCE: usize = 500;
+
+/// The owners of this node's replicas, and the replicas that wait for a bid.
+#[derive(Debug)]
+pub(crate) struct Takeovers {
+    /// Whether a node that is gone loses its jobs before their retry time.
+    pub(crate) is_fast: bool,
+    watched: NodeSet,
+    /// The shortest retry time among the replicas of each watched node.
+    patience: [Millis; NodeSet::CAPACITY as usize],
+    /// The watched nodes whose replicas have timers or are listed; and those among them that are gone.
+    absent: NodeSet,
+    gone: NodeSet,
+    /// The watched nodes from which transfers are recalled.
+    late: NodeSet,
+    look_at: UnixMillis,
+    scan: JobScan,
+    needs_scan: bool,
+    /// The replicas for which this node ranks highest, and the queue whose turn it was last.
+    first: BTreeMap<QueueId, BinaryHeap<Reverse<(Ctime, JobIndex)>>>,
+    last_queue: QueueId,
+    /// The others, and from when on. They go newest first, so that two holders meet in the middle.
+    second: Vec<JobIndex>,
+    second_at: UnixMillis,
+    go_on_at: UnixMillis,
+    recheck: Recheck,
+    /// Until then no restored job is resumed that a node outside the cluster holds too.
+    awaits_strangers_until: UnixMillis,
+}
+
+impl Default for Takeovers {
+    fn default() -> Takeovers {
+        Takeovers {
+            is_fast: true,
+            watched: NodeSet::EMPTY,
+            patience: [Millis(0); NodeSet::CAPACITY as usize],
+            absent: NodeSet::EMPTY,
+            gone: NodeSet::EMPTY,
+            late: NodeSet::EMPTY,
+            look_at: UnixMillis(0),
+            scan: JobScan::default(),
+            needs_scan: false,
+            first: BTreeMap::new(),
+            last_queue: QueueId::NONE,
+            second: Vec::new(),
+            second_at: UnixMillis(0),
+            go_on_at: UnixMillis(0),
+            recheck: Recheck::default(),
+            awaits_strangers_until: UnixMillis(0),
+        }
+    }
+}
+
+impl Takeovers {
+    pub(in crate::engine::replication) fn next_deadline(&self) -> Option<UnixMillis> {
+        let is_busy = self.needs_scan || self.scan.is_running() || !self.first.is_empty();
+        let second = (!self.second.is_empty()).then_some(self.second_at.max(self.go_on_at));
+        [(!self.watched.is_empty()).then_some(self.look_at), is_busy.then_some(self.go_on_at), second]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// All jobs are gone.
+    pub(in crate::engine::replication) fn clear(&mut self) {
+        *self = Takeovers { is_fast: self.is_fast, ..Takeovers::default() };
+    }
+
+    /// All replicas are looked at again.
+    pub(in crate::engine::replication) fn scan_all(&mut self, store: &mut Store) {
+        self.needs_scan |= store.jobs.len() > 0;
+        store.rt.work_by(self.go_on_at);
+    }
+
+    /// The append-only file is loaded.
+    pub(in crate::engine::replication) fn restored(&mut self, store: &mut Store) {
+        self.awaits_strangers_until = store.rt.now + TIME_TO_MEET;
+        self.scan_all(store);
+    }
+
+    /// Something has happened to a node.
+    pub(in crate::engine::replication) fn look_now(&mut self, store: &mut Store) {
+        self.look_at = store.rt.now;
+        store.rt.work_by(store.rt.now);
+    }
+
+    pub(in crate::engine::replication) fn forget_node(&mut self, store: &mut Store, node: NodeIndex) {
+        self.watched.remove(node);
+        self.scan_all(store);
+    }
+
+    #[inline]
+    fn note_owner(&mut self, store: &mut Store, owner: NodeIndex, patience: Millis) {
+        self.recheck.seen.insert(owner);
+        let known = &mut self.patience[usize::from(owner.0)];
+        if !self.watched.contains(owner) || patience < *known {
+            *known = patience;
+            self.watched.insert(owner);
+            store.rt.work_by(self.look_at);
+        }
+    }
+
+    fn silent_since(&self, store: &Store, node: NodeIndex) -> Option<UnixMillis> {
+        let patience = self.patience[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + WARNING_TIME.0);
+        let silent = store.nodes.silent_since(node, Millis(patience).max(SHORTEST_SILENCE), store.rt.now);
+        silent.or_else(|| store.nodes.ignoring_since(node, store.rt.settings.node_timeout.max(RECALL_AFTER)))
+    }
+
+    fn late_since(&self, store: &Store, node: NodeIndex) -> Option<UnixMillis> {
+        store.nodes.silent_since(node, RECALL_AFTER, store.rt.now).filter(|_| self.is_fast)
+    }
+
+    /// Whether a job has gone to a node that has probably never read it.
+    fn is_recalled(&self, store: &Store, job: &Job, owner: NodeIndex) -> bool {
+        self.late_since(store, owner).is_some_and(|since| job.transferred_at().is_some_and(|at| at >= since))
+    }
+
+    /// When to bid for a replica; `None` while its owner can be relied on.
+    fn bid_time(&self, store: &Store, job: &Job) -> Option<UnixMillis> {
+        let (now, is_reliable) =
+            (store.rt.now, |owner| store.nodes.members().without(store.nodes.legacy()).contains(owner));
+        let since = match job.owner() {
+            Some(NodeIndex::MYSELF) if job.holders().intersection(store.nodes.strangers()).is_empty() => {
+                return Some(now);
+            }
+            Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_strangers_until)),
+            _ if !job.has_announcing_owner() => UnixMillis(0),
+            None if self.is_fast => return Some(now),
+            Some(owner) if self.is_fast && store.nodes.is_gone(owner, now) => return Some(now),
+            Some(owner) if self.is_recalled(store, job, owner) => return Some(now),
+            Some(owner) if is_reliable(owner) => self.silent_since(store, owner)?,
+            _ => UnixMillis(0),
+        };
+        // Late enough to hear that the owner has queued the job.
+        let grace = match job.stage() {
+            Stage::Waiting | Stage::Dequeued => Millis(0),
+            Stage::Leased | Stage::BackingOff | Stage::HandingOff => SHORTEST_PATIENCE,
+            Stage::Delayed | Stage::Prepared => job.patience(),
+        };
+        let jitter = (job.id.words()[1] ^ u64::from(u32::from_le_bytes(store.nodes.me().prefix()))) % JITTER;
+        let at = (job.requeue_at + grace).max(since + job.patience());
+        Some(if at.is_never() { at } else { at + Millis(jitter) - WARNING_TIME })
+    }
+
+    fn list(&mut self, store: &mut Store, index: JobIndex, is_first: bool) {
+        let job = &mut store.jobs[index];
+        if job.set_todo(Todo::Bid, true) {
+            return;
+        }
+        if is_first {
+            self.first.entry(job.queue).or_default().push(Reverse((job.ctime, index)));
+        } else {
+            if self.second.is_empty() {
+                self.second_at = store.rt.now + PRECEDENCE;
+            }
+            self.second.push(index);
+        }
+        store.rt.work_by(self.go_on_at);
+    }
+
+    /// The next listed job: the queues take turns.
+    fn pop(&mut self, now: UnixMillis) -> Option<JobIndex> {
+        let later = self.first.range(QueueId(self.last_queue.0.saturating_add(1))..).next();
+        let Some((&queue, _)) = later.or(self.first.first_key_value()) else {
+            return (!self.scan.is_running() && self.second_at <= now).then(|| self.second.pop())?;
+        };
+        self.last_queue = queue;
+        let jobs = self.first.get_mut(&queue)?;
+        let Reverse((_, index)) = jobs.pop()?;
+        if jobs.is_empty() {
+            self.first.remove(&queue);
+        }
+        Some(index)
+    }
+
+    /// Starts a pass if an owner has fallen silent or is gone.
+    fn look_at_owners(&mut self, store: &mut Store) {
+        let (now, mut absent, mut gone) = (store.rt.now, NodeSet::EMPTY, NodeSet::EMPTY);
+        let shortest =
+            self.watched.iter().map(|node| self.patience[usize::from(node.0)]).min().unwrap_or(PING_INTERVAL);
+        self.watched = self.recheck.go_on(store, self.watched, shortest);
+        let reliable = store.nodes.members().without(store.nodes.legacy());
+        let mut late = NodeSet::EMPTY;
+        for node in self.watched.iter() {
+            late.set(node, self.late_since(store, node).is_some());
+            gone.set(node, self.is_fast && store.nodes.is_gone(node, now));
+            absent.set(
+                node,
+                gone.contains(node) || !reliable.contains(node) || self.silent_since(store, node).is_some(),
+            );
+        }
+        if !self.absent.contains_all(absent) || !self.gone.contains_all(gone) || !self.late.contains_all(late)
+        {
+            self.scan_all(store);
+        }
+        (self.absent, self.gone, self.late, self.look_at) = (absent, gone, late, now + TICK);
+        store.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
+    }
+}
+
+/// Whether no other holder that can take the job ranks higher.
+fn ranks_first(store: &Store, job: &Job) -> bool {
+    let rank = |node| Rank::of(&job.id, store.nodes.id(node), Version::UNKNOWN_OWNER);
+    let rivals =
+        job.replicas.confirmed().intersection(store.nodes.current()).intersection(store.nodes.reachable());
+    let mut rivals = rivals.iter().filter(|node| !store.nodes.is_gone(*node, store.rt.now));
+    let own = rank(NodeIndex::MYSELF);
+    job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !store.nodes.is_leaving())
+}
+
+fn is_replica(job: &Job) -> bool {
+    !job.is_owned() && !matches!(job.phase, Phase::Ended | Phase::Replicating)
+}
+
+impl Replicator {
+    /// A replica is new or has a new record: sees to it that this node bids for it in time.
+    #[inline]
+    pub(crate) fn watch(&mut self, store: &mut Store, index: JobIndex) {
+        let job = &store.jobs[index];
+        if job.is_at_most_once() {
+            return if job.is_stub() {
+                store.wake_by(index, store.rt.now + TICK)
+            };
+        }
+        if let Some(owner) =
+            job.owner().filter(|owner| job.has_announcing_owner() && *owner != NodeIndex::MYSELF)
+        {
+            let (id, patience) = (job.id, job.patience());
+            self.takeovers.note_owner(store, owner, patience);
+            if !self.takeovers.absent.union(self.takeovers.late).contains(owner) && !self.bids.is_wanted(&id)
+            {
+                return;
+            }
+        }
+        self.plan_bid(store, index, false);
+    }
+
+    #[inline(never)]
+    fn plan_bid(&mut self, store: &mut Store, index: JobIndex, has_waited: bool) {
+        let job = &store.jobs[index];
+        match self.takeovers.bid_time(store, job) {
+            _ if self.bids.is_open(&job.id) => {}
+            _ if self.bids.is_wanted(&job.id) => self.takeovers.list(store, index, true),
+            Some(at) if at <= store.rt.now => {
+                self.takeovers.list(store, index, has_waited || ranks_first(store, job))
+            }
+            Some(at) => store.wake_by(index, at),
+            None => {}
+        }
+    }
+
+    /// The job is a replica now, unless it has changed again.
+    pub(crate) fn became_replica(&mut self, store: &mut Store, id: &JobId) {
+        if let Some(index) = store.jobs.find(id).filter(|index| is_replica(&store.jobs[*index])) {
+            self.watch(store, index);
+        }
+    }
+
+    /// The timer of a replica has fired.
+    pub(crate) fn on_replica_timer(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        let job = &store.jobs[index];
+        if job.is_stub() {
+            transfer::repeat_term(store, index, out);
+        } else if !job.is_at_most_once() {
+            self.plan_bid(store, index, true);
+        }
+    }
+
+    pub(in crate::engine::replication) fn continue_takeovers(
+        &mut self,
+        store: &mut Store,
+        out: &mut Effects,
+    ) {
+        let now = store.rt.now;
+        if !self.takeovers.watched.is_empty() && self.takeovers.look_at <= now {
+            self.takeovers.look_at_owners(store);
+        }
+        if self.takeovers.go_on_at > now {
+            return;
+        }
+        if !self.takeovers.scan.is_running() && std::mem::take(&mut self.takeovers.needs_scan) {
+            self.takeovers.scan = JobScan::START;
+        }
+        if self.takeovers.scan.is_running() {
+            for index in
+                self.takeovers.scan.next(&store.jobs, store.scan_slots.take(), usize::MAX, is_replica)
+            {
+                self.watch(store, index);
+            }
+        }
+        // Before the start barrier opens, the links on which objections would come may not be up.
+        let room = if store.rt.is_joining { 0 } else { self.bids.room(now).min(BIDS_AT_ONCE) };
+        for _ in 0..room {
+            let Some(index) = self.takeovers.pop(now) else { break };
+            self.bid_if_due(store, index, out);
+        }
+        if room == 0 && !self.takeovers.scan.is_running() {
+            self.takeovers.go_on_at = now + Millis(1);
+        }
+        if self.takeovers.second.is_empty() {
+            self.takeovers.second = Vec::new();
+        }
+    }
+
+    fn bid_if_due(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
+        // Another job may have the slot by now.
+        if !store.jobs.get(index).is_some_and(is_replica) || !store.jobs[index].set_todo(Todo::Bid, false) {
+            return;
+        }
+        let job = &store.jobs[index];
+        match self.takeovers.bid_time(store, job) {
+            _ if self.bids.is_open(&job.id) => {}
+            _ if self.bids.is_wanted(&job.id) => self.bid_again(store, index, out),
+            Some(at) if at <= store.rt.now => self.open_bid(store, index, out),
+            Some(at) => store.wake_by(index, at),
+            None => {}
+        }
+    }
+}

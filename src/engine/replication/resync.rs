@@ -1,0 +1,255 @@
+//! The pass over all jobs after something has happened to a node. It shows a node that is back all jobs and ends that the two
+//! share, removes a node that was forgotten from the jobs, and finds the jobs that lack replicas.
+//!
+//! A pass looks at every slot of the job table once. An event during a pass starts another one after it. One call does a
+//! bounded piece of the work, and the pass rests when it has sent many messages.
+
+use super::ends::collect;
+use super::{Replicator, legacy, ownership, repair};
+use crate::bus::Counts;
+use crate::bus::internal::Message;
+use crate::engine::api::effect::Effects;
+use crate::engine::runtime::event::{Event, Lifecycle};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::job_scan::JobScan;
+use crate::engine::store::phase::Phase;
+use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+
+/// A pass rests after it has told others about this many jobs, and for this long: 20,000 jobs per second.
+const BURST: usize = 200;
+const REST: Millis = Millis(10);
+
+/// What happened to nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Events {
+    /// They answer again.
+    back: NodeSet,
+    /// They were forgotten.
+    forgotten: NodeSet,
+    /// Their copies are lost, or as good as lost.
+    failed: NodeSet,
+    /// They have lost records, and ask which jobs they should hold.
+    lost: NodeSet,
+    /// They may lack the bound jobs that were created between these two times.
+    doubted: Option<(NodeSet, Ctime, Ctime)>,
+}
+
+impl Events {
+    const NONE: Events = Events {
+        back: NodeSet::EMPTY,
+        forgotten: NodeSet::EMPTY,
+        failed: NodeSet::EMPTY,
+        lost: NodeSet::EMPTY,
+        doubted: None,
+    };
+
+    /// The holders that are to be asked whether they have this job.
+    fn doubted_holders(self, job: &Job) -> NodeSet {
+        let doubted = self
+            .doubted
+            .filter(|(_, from, to)| (*from..=*to).contains(&job.ctime) && job.phase != Phase::Ended);
+        doubted.map_or(NodeSet::EMPTY, |(nodes, ..)| nodes.intersection(job.holders()))
+    }
+
+    /// The nodes about whose jobs something is to be done.
+    fn nodes(self) -> NodeSet {
+        self.back.union(self.forgotten).union(self.failed).union(self.lost)
+    }
+}
+
+/// How far the pass has come, and what the next one is for.
+#[derive(Debug, Default)]
+pub(crate) struct Resync {
+    /// What the pass under way is about.
+    running: Option<Events>,
+    scan: JobScan,
+    /// What the next pass is about.
+    next: Events,
+    /// When it goes on, if there is anything to do.
+    go_on_at: Option<UnixMillis>,
+}
+
+/// How long the doubts about fan-outs are gathered for one pass.
+const GATHERING: Millis = Millis(200);
+/// How long a handshake takes at most after a MEET.
+const HANDSHAKE: Millis = Millis(500);
+
+impl Resync {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.go_on_at
+    }
+}
+
+impl Replicator {
+    /// A member answers again. The next pass tells it what it may have missed.
+    pub(super) fn peer_is_back(&mut self, store: &mut Store, node: NodeIndex) {
+        self.resync.next.back.insert(node);
+        self.begin_resync(store);
+        self.hurry_copies(store);
+    }
+
+    /// A member introduces itself as strangers do: it had forgotten this node, with all that this node said meanwhile.
+    pub(super) fn member_meets_again(&mut self, store: &mut Store, node: NodeIndex) {
+        self.resync.next.back.insert(node);
+        // Before its handshake is over it would not listen.
+        let at = *self.resync.go_on_at.get_or_insert(store.rt.now + HANDSHAKE);
+        store.rt.work_by(at);
+    }
+
+    /// A member was forgotten: it confirms nothing any more, and its copies do not count.
+    pub(super) fn peer_is_forgotten(&mut self, store: &mut Store, node: NodeIndex) {
+        self.resync.next.forgotten.insert(node);
+        self.begin_resync(store);
+    }
+
+    /// A member is failing: its copies do not count.
+    pub(super) fn peer_has_failed(&mut self, store: &mut Store, node: NodeIndex) {
+        self.resync.next.failed.insert(node);
+        self.begin_resync(store);
+    }
+
+    /// A member has lost records. The next pass tells it of all jobs that it should hold.
+    pub(super) fn peer_has_lost(&mut self, store: &mut Store, node: NodeIndex) {
+        self.resync.next.lost.insert(node);
+        self.begin_resync(store);
+    }
+
+    /// A holder may have lacked a job for a topic when it fanned out. The bound jobs have the creation time of that job.
+    pub(crate) fn check_fan_out(&mut self, store: &mut Store, node: NodeIndex, created: Ctime) {
+        let (nodes, from, to) = self.resync.next.doubted.unwrap_or((NodeSet::EMPTY, created, created));
+        self.resync.next.doubted =
+            Some((nodes.union(NodeSet::only(node)), from.min(created), to.max(created)));
+        let at = *self.resync.go_on_at.get_or_insert(store.rt.now + GATHERING);
+        store.rt.work_by(at);
+    }
+
+    fn begin_resync(&mut self, store: &mut Store) {
+        if self.resync.go_on_at.is_none() {
+            self.resync.go_on_at = Some(store.rt.now);
+            store.rt.work_by(store.rt.now);
+        }
+    }
+
+    /// Goes on with the pass under way, or begins the next.
+    pub(super) fn continue_resync(&mut self, store: &mut Store, out: &mut Effects) {
+        if store.references.take_due_check(store.rt.now) {
+            store.ask_about_strangers(out);
+            self.begin_resync(store);
+        }
+        if self.resync.go_on_at.is_none_or(|at| at > store.rt.now) {
+            return;
+        }
+        let events = match self.resync.running {
+            Some(events) => events,
+            None => self.begin_pass(store),
+        };
+        let rest = self.go_through_jobs(store, events, out);
+        let busy = self.resync.running.is_some() || self.resync.next != Events::NONE;
+        self.resync.go_on_at = busy.then(|| store.rt.now + rest);
+    }
+
+    fn begin_pass(&mut self, store: &mut Store) -> Events {
+        let events = std::mem::take(&mut self.resync.next);
+        self.resync.running = Some(events);
+        self.resync.scan = JobScan::START;
+        store.references.begin_pass(events.forgotten);
+        if !events.back.is_empty() {
+            store.emit(Event::Lifecycle(Lifecycle::CatchingUp(events.back)));
+        }
+        events
+    }
+
+    /// Looks at some jobs. How long to rest afterwards.
+    fn go_through_jobs(&mut self, store: &mut Store, events: Events, out: &mut Effects) -> Millis {
+        let (nodes, slots, mut referred) = (events.nodes(), store.scan_slots.take(), NodeSet::EMPTY);
+        let mut scan = self.resync.scan;
+        let found = scan.next(&store.jobs, slots, BURST, |job| {
+            let named = job.named_nodes();
+            referred = referred.union(named);
+            // It was taken with fewer copies than it should have, while nodes were away.
+            let lacks_copies = !events.back.is_empty() && repair::needs_repair(store, job);
+            !named.intersection(nodes).is_empty()
+                || lacks_copies
+                || job.is_dummy() && !nodes.is_empty()
+                || !events.doubted_holders(job).is_empty()
+        });
+        self.resync.scan = scan;
+        store.references.note(referred);
+        for index in &found {
+            attend_to(store, *index, events, out);
+        }
+        if !self.resync.scan.is_running() {
+            self.end_pass(store, events);
+        }
+        if found.len() >= BURST { REST } else { Millis(0) }
+    }
+
+    /// The pass has seen all jobs. Frees the rows of nodes to which no job refers any more.
+    fn end_pass(&mut self, store: &mut Store, events: Events) {
+        self.resync.running = None;
+        for node in events.forgotten.iter() {
+            let gone = store.nodes.is_forgotten(node);
+            if gone && !self.resync.next.nodes().contains(node) {
+                store.nodes.release_row(node);
+            }
+        }
+        store.release_unused_rows();
+    }
+}
+
+/// Does for one job what the events ask for.
+fn attend_to(store: &mut Store, index: JobIndex, events: Events, out: &mut Effects) {
+    let (id, before) = (store.jobs[index].id, store.jobs[index].holders());
+    // It may have given a replica to a node that the others could not reach.
+    if !before.intersection(events.forgotten).is_empty() {
+        suspect_unknown_holders(store, index);
+    }
+    store.remove_holders(index, events.forgotten);
+    if store.jobs[index].owner().is_some_and(|owner| events.forgotten.contains(owner)) {
+        store.forget_owner(index);
+        store.wake_by(index, store.rt.now);
+    }
+    let job = &store.jobs[index];
+    if job.phase == Phase::Ended {
+        let (back, reason) = (job.holders().intersection(events.back), job.end_reason());
+        store.jobs[index].flags.remove(JobFlags::NUMBERED);
+        store.doubt(index, events.lost);
+        store.doubt_end(index, back);
+        if store.jobs[index].holders() != before {
+            // The forgotten node may be back before long, under whatever name, with its copy.
+            store.recently_removed.insert_with(id, reason, store.rt.now);
+        }
+        return collect::collect(store, index, out);
+    }
+    if job.phase != Phase::Replicating {
+        let peers =
+            job.named_nodes().intersection(events.back.union(events.lost)).union(events.doubted_holders(job));
+        ownership::report(store, peers, index);
+        remind_legacy(store, index, peers.intersection(store.nodes.legacy()), out);
+        repair::check_replicas(store, index);
+    }
+}
+
+/// Legacy nodes may have queued the job meanwhile, or know it no more. One that gets the holders and has no replica says so.
+fn remind_legacy(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+    if nodes.is_empty() || store.jobs[index].is_at_most_once() {
+        return;
+    }
+    legacy::make_myself_known(store, index, nodes, out);
+    legacy::announce(store, nodes, index, Counts::NONE, out);
+    let job = &store.jobs[index];
+    if !matches!(job.phase, Phase::Queued | Phase::Leased) {
+        let holders: Vec<NodeId> = job.holders().iter().map(|node| store.nodes.id(node)).collect();
+        store.send_if_supported(nodes, &Message::Holders { job: job.id, nodes: holders.into() }, out);
+    }
+}
+
+/// A holder has lost its state, and with it the knowledge of replicas that it made. Their holders make themselves known if they
+/// can, so only the nodes that are out of reach must be counted in, to hear of the job's end.
+pub(super) fn suspect_unknown_holders(store: &mut Store, index: JobIndex) {
+    if store.jobs[index].id.is_at_least_once() {
+        store.add_holders(index, store.nodes.unresponsive());
+    }
+}

@@ -1,0 +1,477 @@
+//! The ownership record of each job (docs/internals/protocol/jobs.md, "Ownership"). Nothing outside this file changes it.
+//!
+//! Only a job that this node owns is queued, leased or timed here. Any other is a replica: it is in standby or parked, and its
+//! stage and due time repeat what the owner said. `replication/ownership` decides when a job changes its owner.
+
+use super::Cause;
+use super::due::Due;
+use crate::aof::OwnerRecord;
+use crate::bus::Counts;
+use crate::engine::runtime::event::Event;
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::journal::Change;
+use crate::engine::store::phase::Phase;
+use crate::engine::store::queue::Queue;
+use crate::types::extras::PREPARED;
+use crate::types::ownership::{Ownership, Stage, Version};
+use crate::types::{EndReason, NodeIndex, NodeSet, UnixMillis};
+
+/// The part of the record that a job does not have anyway.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OwnerFields {
+    term: u32,
+    /// Of a job that has ended: the code of the reason.
+    step: u16,
+    /// The owner's row, or `UNKNOWN`.
+    owner: u8,
+    /// The stage of a replica in the low bits, and the flags below.
+    bits: u8,
+}
+
+const MYSELF: u8 = NodeIndex::MYSELF.0 as u8;
+const UNKNOWN: u8 = u8::MAX;
+
+const STAGE: u8 = 7;
+/// Another node may be about to own the job, so this one must bid before it acts, even if the record names it.
+const CONTESTED: u8 = 8;
+/// The owner announces its leases, and says when it gives the job up. Otherwise it is a legacy node, or not known.
+const ANNOUNCES: u8 = 16;
+
+/// What waits to be done about a job.
+#[derive(Clone, Copy, Debug)]
+#[repr(u8)]
+pub(crate) enum Todo {
+    /// Announce its lease.
+    Announce = 32,
+    /// Look whether it has enough replicas.
+    Repair = 64,
+    /// Bid for it.
+    Bid = 128,
+}
+
+impl OwnerFields {
+    /// This node has created the job.
+    pub(in crate::engine::store) const FIRST: OwnerFields =
+        OwnerFields { term: 0, step: 0, owner: MYSELF, bits: 0 };
+
+    fn set(&mut self, bit: u8, is_set: bool) {
+        self.bits = if is_set { self.bits | bit } else { self.bits & !bit };
+    }
+
+    fn set_owner(&mut self, owner: Option<NodeIndex>, announces: bool) {
+        self.owner = owner.map_or(UNKNOWN, |node| node.0 as u8);
+        self.set(ANNOUNCES, announces);
+    }
+
+    fn set_stage(&mut self, stage: Stage) {
+        self.bits = self.bits & !STAGE | stage as u8;
+    }
+}
+
+impl Job {
+    /// Whether this node may queue and deliver the job.
+    #[inline]
+    pub(crate) fn is_owned(&self) -> bool {
+        self.ownership.owner == MYSELF && !self.is_contested()
+    }
+
+    /// The node that the record names.
+    #[inline]
+    pub(crate) fn owner(&self) -> Option<NodeIndex> {
+        (self.ownership.owner != UNKNOWN).then_some(NodeIndex(self.ownership.owner.into()))
+    }
+
+    #[inline]
+    pub(crate) fn is_contested(&self) -> bool {
+        self.ownership.bits & CONTESTED != 0
+    }
+
+    /// Whether the record of a replica comes from the ownership protocol, and not from a legacy node's timers.
+    #[inline]
+    pub(crate) fn has_announcing_owner(&self) -> bool {
+        self.ownership.bits & ANNOUNCES != 0
+    }
+
+    pub(crate) fn term(&self) -> u32 {
+        self.ownership.term
+    }
+
+    /// Whether this node has handed an at-most-once job over, and keeps the record only until the new owner confirms that.
+    pub(crate) fn is_stub(&self) -> bool {
+        self.is_at_most_once() && !self.is_owned() && self.flags.contains(JobFlags::HANDED_ON)
+    }
+
+    /// Of a job for a topic: whether it was taken from an owner that may have made its bound jobs. It has no other use for `nacks`.
+    pub(crate) fn may_have_fanned_out(&self) -> bool {
+        self.nacks > 0
+    }
+
+    /// When a waiting job went to another node's queue, if that node has said nothing of it since.
+    pub(crate) fn transferred_at(&self) -> Option<UnixMillis> {
+        let is_transferred = self.ownership.term > 0 && self.ownership.step == 0 && !self.is_at_most_once();
+        (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at - self.patience())
+    }
+
+    /// What a job that is not over waits for at its owner.
+    pub(crate) fn stage(&self) -> Stage {
+        match self.phase {
+            // Whatever the record says: other nodes take any other stage for proof of a commit.
+            Phase::Prepared => Stage::Prepared,
+            _ if !self.is_owned() => Stage::from_number(self.ownership.bits & STAGE),
+            Phase::Queued | Phase::Replicating | Phase::Ended => Stage::Waiting,
+            // It has left its queue for another node's.
+            Phase::Delayed if self.flags.contains(JobFlags::HANDED_ON) => Stage::Waiting,
+            Phase::Leased => Stage::Leased,
+            Phase::Delayed | Phase::AwaitingFanOut => Stage::Delayed,
+            Phase::BackingOff | Phase::Suspended => Stage::BackingOff,
+            Phase::HandingOff => Stage::HandingOff,
+            Phase::Standby => Stage::Dequeued,
+        }
+    }
+
+    /// Why a job is over. Legacy nodes do not always tell.
+    #[inline]
+    pub(crate) fn end_reason(&self) -> Option<EndReason> {
+        debug_assert_eq!(self.phase, Phase::Ended);
+        EndReason::from_code(self.ownership.step as u8)
+    }
+
+    #[inline]
+    pub(in crate::engine::store) fn set_end_reason(&mut self, reason: Option<EndReason>) {
+        self.ownership.step = EndReason::code(reason).into();
+    }
+
+    /// Notes or clears a task. Returns whether it was noted before.
+    #[inline]
+    pub(crate) fn set_todo(&mut self, todo: Todo, is_set: bool) -> bool {
+        let was_set = self.ownership.bits & todo as u8 != 0;
+        self.ownership.set(todo as u8, is_set);
+        was_set
+    }
+
+    /// All nodes whose rows the job refers to.
+    pub(crate) fn named_nodes(&self) -> NodeSet {
+        self.replicas.named().union(self.owner().map_or(NodeSet::EMPTY, NodeSet::only))
+    }
+}
+
+impl Store {
+    /// The record as other nodes are told it. What a legacy node does has no version.
+    pub(crate) fn ownership_of(&self, index: JobIndex) -> Ownership {
+        let job = &self.jobs[index];
+        let OwnerFields { term, step, owner, .. } = job.ownership;
+        let version = match job.owner() {
+            _ if owner != MYSELF && !job.has_announcing_owner() => {
+                Version { term: 0, owner: Version::UNKNOWN_OWNER, step: 0 }
+            }
+            owner => Version {
+                term,
+                owner: owner.map_or(Version::UNKNOWN_OWNER, |node| self.nodes.id(node)),
+                step,
+            },
+        };
+        let (stage, due) = match job.phase {
+            Phase::Replicating => (self.first_stage(index), job.end_of_delay(self.rt.now)),
+            _ => (job.stage(), job.requeue_at),
+        };
+        Ownership { version, stage, due, nacks: job.nacks, additional_deliveries: job.additional_deliveries }
+    }
+
+    /// The stage in which a job begins.
+    #[inline]
+    fn first_stage(&self, index: JobIndex) -> Stage {
+        let job = &self.jobs[index];
+        if job.has_extras() && self.jobs.extras(job).get(PREPARED).is_some() {
+            Stage::Prepared
+        } else if job.delay.is_zero() {
+            Stage::Waiting
+        } else {
+            Stage::Delayed
+        }
+    }
+
+    /// The owner has changed the job, so its next record is later than all before.
+    #[inline]
+    pub(crate) fn next_step(&mut self, index: JobIndex) {
+        let fields = &mut self.jobs[index].ownership;
+        if fields.step < u16::MAX - 1 {
+            fields.step += 1;
+        } else {
+            (fields.term, fields.step) = (fields.term.saturating_add(1), 1);
+            self.mark_changed(index, Change::Owner);
+        }
+    }
+
+    /// The same for a change that the other holders are told at once. `counts` is what a legacy node adds to its counters.
+    pub(crate) fn announce(&mut self, index: JobIndex, counts: Counts) {
+        let job = &mut self.jobs[index];
+        if job.is_shared() && job.is_owned() {
+            job.set_todo(Todo::Announce, false);
+            let job = job.id;
+            self.next_step(index);
+            self.emit(Event::RecordChanged { job, counts });
+        }
+    }
+
+    /// A job that is new in the table is a replica, and `owner` is taken to be in its first term.
+    #[inline]
+    pub(crate) fn begin_as_replica(&mut self, index: JobIndex, owner: Option<NodeIndex>, announces: bool) {
+        let (stage, now) = (self.first_stage(index), self.rt.now);
+        let job = &mut self.jobs[index];
+        job.ownership.set_owner(owner, announces);
+        job.flags.insert(JobFlags::ANNOUNCED);
+        note_stage(job, stage, now + job.delay.millis(), now);
+        self.wake_in_time(index);
+    }
+
+    /// Takes over a record that is later than this node's. If it names this node, that has yet to assume ownership.
+    pub(crate) fn follow(&mut self, index: JobIndex, record: &Ownership) {
+        let Version { term, owner, step } = record.version;
+        let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));
+        let stage = self.step_down(index, record.stage);
+        let (job, now) = (&mut self.jobs[index], self.rt.now);
+        let is_contested =
+            record.version.leaves_contested(self.nodes.me(), job.is_contested(), job.ownership.term);
+        (job.ownership.term, job.ownership.step) = (term, step);
+        job.ownership.set_owner(owner, true);
+        job.ownership.set(CONTESTED, is_contested);
+        note_stage(job, stage, record.due, now);
+        job.nacks = job.nacks.max(record.nacks);
+        // The token of a running attempt stays valid, whatever a rival owner has counted.
+        let counted = if stage == Stage::Leased { 0 } else { job.additional_deliveries };
+        job.additional_deliveries = counted.max(record.additional_deliveries);
+    }
+
+    /// A legacy node has the job. A transfer that was issued before is void.
+    pub(crate) fn follow_legacy(
+        &mut self,
+        index: JobIndex,
+        owner: Option<NodeIndex>,
+        stage: Stage,
+        due: UnixMillis,
+    ) {
+        let job = &mut self.jobs[index];
+        let is_replica = job.phase == Phase::Standby && job.is_contested() && !job.has_announcing_owner();
+        // It repeats itself at each retry time, which needs no record in the file.
+        if is_replica && stage == Stage::Waiting && (job.owner(), job.stage()) == (owner, stage) {
+            job.set_todo(Todo::Bid, false);
+            job.requeue_at = due;
+            return;
+        }
+        let stage = self.step_down(index, stage);
+        let job = &mut self.jobs[index];
+        job.ownership.set_owner(owner, false);
+        job.ownership.set(CONTESTED, true);
+        job.ownership.set_stage(stage);
+        job.requeue_at = due;
+    }
+
+    /// Makes a replica of a job. Any stage but `Prepared` proves its commit. Returns the stage that agrees with its extras.
+    fn step_down(&mut self, index: JobIndex, stage: Stage) -> Stage {
+        self.take_out_of_queue(index);
+        let (job, now) = (&self.jobs[index], self.rt.now);
+        if job.phase == Phase::Leased
+            && stage == Stage::Leased
+            && let Some(limiter) = self.queues.queue_mut(job.queue).and_then(Queue::limiter_mut)
+        {
+            limiter.note_transferred_lease(job.id, now);
+        }
+        if stage != Stage::Prepared && self.jobs[index].phase == Phase::Prepared {
+            self.commit(index);
+        }
+        let phase = Phase::at_rest(self.jobs.extras_at(index));
+        self.set_phase(index, phase);
+        self.mark_changed(index, Change::Owner);
+        let job = &mut self.jobs[index];
+        job.flags.insert(JobFlags::ANNOUNCED);
+        job.flags.remove(JobFlags::HANDED_ON);
+        if job.is_at_most_once() {
+            job.flags.remove(JobFlags::DELIVERED);
+        }
+        job.set_todo(Todo::Announce, false);
+        job.set_todo(Todo::Bid, false);
+        if stage == Stage::Prepared && phase != Phase::Prepared { Stage::Waiting } else { stage }
+    }
+
+    /// Issues the next term to another node, which gets the job in this stage.
+    pub(crate) fn issue_term(&mut self, index: JobIndex, to: NodeIndex, stage: Stage, due: UnixMillis) {
+        let (stage, announces, now) =
+            (self.step_down(index, stage), self.nodes.current().contains(to), self.rt.now);
+        let job = &mut self.jobs[index];
+        (job.ownership.term, job.ownership.step) = (job.ownership.term.saturating_add(1), 0);
+        job.ownership.set_owner(Some(to), announces);
+        note_stage(job, stage, due, now);
+        if job.is_at_most_once() {
+            job.flags.insert(JobFlags::HANDED_ON);
+        }
+    }
+
+    /// This node becomes the owner in a term, and goes on with the job from this stage. The caller announces that if need be.
+    pub(crate) fn assume_ownership(&mut self, index: JobIndex, term: u32, stage: Stage) {
+        let job = &mut self.jobs[index];
+        (job.ownership.term, job.ownership.step) = (term, 1);
+        job.ownership.set_owner(Some(NodeIndex::MYSELF), false);
+        job.ownership.set(CONTESTED, false);
+        job.set_todo(Todo::Bid, false);
+        job.flags.remove(JobFlags::HANDED_ON);
+        let (due, is_parked) = (job.requeue_at, job.phase.is_parked());
+        let left = due.since(self.rt.now);
+        if is_parked || matches!(stage, Stage::Waiting | Stage::Delayed) {
+            job.flags.remove(JobFlags::ANNOUNCED);
+        }
+        self.mark_changed(index, Change::Owner);
+        match stage {
+            Stage::Waiting if !is_parked => self.queue_arrival(index),
+            Stage::Waiting | Stage::Dequeued if is_parked => self.set_due(index, Due::In(Default::default())),
+            Stage::Delayed | Stage::Prepared | Stage::Waiting => self.set_due(index, Due::In(left)),
+            Stage::BackingOff => self.set_due(index, Due::HeldBack(left)),
+            Stage::HandingOff => self.set_due(index, Due::HandOff(left)),
+            Stage::Dequeued => self.wake_in_time(index),
+            Stage::Leased => {
+                self.jobs[index].flags.insert(JobFlags::DELIVERED);
+                self.set_phase(index, Phase::Leased);
+                self.wake_in_time(index);
+                self.report_lease(index);
+            }
+        }
+    }
+
+    /// A job that this node is about to own is due at this time, if not before.
+    pub(crate) fn bring_forward(&mut self, index: JobIndex, due: UnixMillis) {
+        let job = &mut self.jobs[index];
+        job.requeue_at = job.requeue_at.min(due);
+    }
+
+    /// A lease has come to this node without a permit. If its queue has a limit, the coordinator is to count it.
+    pub(in crate::engine::store) fn report_lease(&mut self, index: JobIndex) {
+        let name = self.jobs[index].queue;
+        if self.policy(name).in_flight > 0 {
+            self.queues.open(name, self.rt.now);
+            self.ready.push(name);
+        }
+    }
+
+    /// A job comes from the queue of another node, which may not know that the queue is a topic.
+    fn queue_arrival(&mut self, index: JobIndex) {
+        if self.queue(index, Cause::Moved) && self.policy(self.jobs[index].queue).is_topic() {
+            self.emit(Event::ImportedIntoTopic(self.jobs[index].id));
+        }
+    }
+
+    /// The owner keeps the job against a record of this term.
+    pub(crate) fn reassert(&mut self, index: JobIndex, term: u32) {
+        let fields = &mut self.jobs[index].ownership;
+        (fields.term, fields.step) = (term, 0);
+        self.mark_changed(index, Change::Owner);
+        self.announce(index, Counts::NONE);
+    }
+
+    /// This node has consented to a bid, or has heard of a rival while it creates the job.
+    pub(crate) fn contest(&mut self, index: JobIndex) {
+        self.jobs[index].ownership.set(CONTESTED, true);
+    }
+
+    /// This node may be the owner, but must bid before it goes on from this stage.
+    pub(crate) fn doubt_ownership(&mut self, index: JobIndex, stage: Stage, due: UnixMillis) {
+        let (stage, now) = (self.step_down(index, stage), self.rt.now);
+        let job = &mut self.jobs[index];
+        job.ownership.set_owner(Some(NodeIndex::MYSELF), true);
+        job.ownership.set(CONTESTED, true);
+        note_stage(job, stage, due, now);
+        self.wake_in_time(index);
+    }
+
+    /// The owner of a replica has it no more, or is forgotten.
+    pub(crate) fn forget_owner(&mut self, index: JobIndex) {
+        self.jobs[index].ownership.owner = UNKNOWN;
+    }
+
+    /// The record for the append-only file. Unless `is_forced`, there is none where the job's own record implies it.
+    pub(in crate::engine::store) fn owner_record(&self, job: &Job, is_forced: bool) -> Option<OwnerRecord> {
+        let OwnerFields { term, step, .. } = job.ownership;
+        let owner = job.owner().map_or(Version::UNKNOWN_OWNER, |node| self.nodes.id(node));
+        let (stage, is_implied) = match job.phase {
+            Phase::Ended => (step as u8, job.end_reason().is_none_or(|why| why == EndReason::Acknowledged)),
+            _ if job.is_owned() => (0, term == 0),
+            _ => {
+                let is_first =
+                    job.has_announcing_owner() && job.id.is_from(&owner) && owner != self.nodes.me();
+                (job.stage() as u8, is_first && (term, step) == (0, 0) && !job.is_at_most_once())
+            }
+        };
+        (is_forced || !is_implied).then(|| OwnerRecord {
+            id: job.id,
+            version: Version { term, owner, step },
+            stage,
+            announces: job.has_announcing_owner(),
+            is_unconfirmed: job.is_stub(),
+        })
+    }
+
+    /// A record of the file says whether this node owned the job. If not, the owner is its creator until a record names another.
+    pub(in crate::engine::store) fn restore_role(
+        &mut self,
+        index: JobIndex,
+        is_owned: bool,
+        announces: bool,
+    ) {
+        let job = &self.jobs[index];
+        if is_owned {
+            let fields = &mut self.jobs[index].ownership;
+            fields.set_owner(Some(NodeIndex::MYSELF), false);
+            fields.set(CONTESTED, false);
+        } else if job.is_owned() {
+            let mut others = job.holders().without(NodeSet::only(NodeIndex::MYSELF)).iter();
+            let creator = others.find(|node| announces && job.id.is_from(&self.nodes.id(*node)));
+            let stage = match self.first_stage(index) {
+                _ if job.phase.is_held() => Stage::BackingOff,
+                stage if announces => stage,
+                _ => Stage::Dequeued,
+            };
+            let fields = &mut self.jobs[index].ownership;
+            fields.set_owner(creator, announces);
+            fields.set(CONTESTED, true);
+            fields.set_stage(stage);
+        }
+    }
+
+    /// Takes in the record of an owner from the append-only file.
+    pub(crate) fn restore_owner(&mut self, record: &OwnerRecord) {
+        let Some(index) = self.jobs.find(&record.id) else { return };
+        if self.jobs[index].phase == Phase::Ended {
+            return self.jobs[index].set_end_reason(EndReason::from_code(record.stage));
+        }
+        let Version { term, owner, step } = record.version;
+        let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));
+        let job = &mut self.jobs[index];
+        (job.ownership.term, job.ownership.step) = (term, step);
+        if job.is_shared() && (owner != Some(NodeIndex::MYSELF) || !job.is_owned()) {
+            job.ownership.set_owner(owner, record.announces);
+            job.ownership.set(CONTESTED, true);
+            job.ownership.set_stage(Stage::from_number(record.stage));
+            job.flags.remove(JobFlags::HANDED_ON);
+            if record.is_unconfirmed {
+                job.flags.insert(JobFlags::HANDED_ON);
+            }
+        }
+    }
+
+    /// After a start: the file has the last word about this node's term, but another holder may have begun a later one.
+    pub(in crate::engine::store) fn doubt_restored(&mut self, index: JobIndex, stage: Stage) {
+        self.doubt_ownership(index, stage, self.jobs[index].requeue_at);
+        self.jobs[index].ownership.step = u16::MAX;
+    }
+}
+
+/// A waiting replica has no due time of its own: it notes when it will have heard nothing for its retry time.
+#[inline]
+fn note_stage(job: &mut Job, stage: Stage, due: UnixMillis, now: UnixMillis) {
+    job.ownership.set_stage(stage);
+    job.requeue_at = match stage {
+        Stage::Waiting if job.is_at_most_once() => UnixMillis::NEVER,
+        Stage::Waiting => now + job.patience(),
+        _ => due,
+    };
+}

@@ -1,0 +1,56 @@
+//! When a node whose workers never wait asks for the jobs of nodes that have no workers (`delivery/routing/pulling.rs`).
+
+use crate::bus::MAX_JOBS;
+use crate::types::{ExpBackoff, Millis, UnixMillis};
+
+/// How long workers are busy before the first pull. A node at which no job was taken for so long has no workers.
+pub(crate) const PERIOD: Millis = Millis(500);
+const BACKOFF: ExpBackoff = ExpBackoff::new(PERIOD, Millis(4000));
+
+/// The pulls of one queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pulls {
+    /// `None` until a worker finds a backlog here, or passes over the empty queue.
+    next_at: Option<UnixMillis>,
+    /// How many pulls have been made since a job came.
+    in_vain: u8,
+    /// How many jobs workers have taken since the last pull, and when they took the last.
+    taken: u32,
+    taken_at: UnixMillis,
+}
+
+impl Pulls {
+    /// A worker has taken a job. True if it is time to pull.
+    #[inline]
+    pub(crate) fn job_taken(&mut self, is_last: bool, now: UnixMillis) -> bool {
+        (self.taken, self.taken_at) = (self.taken.saturating_add(1), now);
+        if is_last {
+            self.next_at = None;
+            return false;
+        }
+        // One pull brings only so many jobs.
+        self.is_due(now) || self.in_vain == 0 && self.taken >= 2 * MAX_JOBS
+    }
+
+    /// A worker that wants jobs of this queue is busy. True if it is time to pull.
+    #[inline]
+    pub(crate) fn is_due(&mut self, now: UnixMillis) -> bool {
+        *self.next_at.get_or_insert(now + PERIOD) <= now
+    }
+
+    /// A pull is made. Returns how many jobs were taken since the last one.
+    pub(crate) fn begin(&mut self, now: UnixMillis) -> u32 {
+        self.next_at = Some(now + BACKOFF.delay(self.in_vain));
+        self.in_vain = self.in_vain.saturating_add(1);
+        std::mem::take(&mut self.taken)
+    }
+
+    pub(crate) fn job_came(&mut self) {
+        self.in_vain = 0;
+    }
+
+    /// Whether a worker of this node has taken a job lately.
+    pub(crate) fn has_workers(&self, now: UnixMillis) -> bool {
+        now.since(self.taken_at) < PERIOD
+    }
+}
