@@ -135,6 +135,10 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
             store.doubt_ownership(index, Stage::Dequeued, now);
             return replicator.watch(store, index);
         }
+        // DEQUEUE has taken it out, so the end of the pause does not put it back.
+        Phase::Standby if is_paused => {
+            return store.set_due(index, Due::Dequeued(Some(store.jobs[index].retry.millis())));
+        }
         Phase::Standby | Phase::Delayed | Phase::Leased | Phase::Prepared | Phase::AwaitingFanOut => {
             Cause::Timer
         }
