@@ -91,7 +91,9 @@ class Task {
  */
 function merge(defaults, options) {
   refuseUnknown(options, ADD_OPTIONS);
-  return { ...defaults, ...Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)) };
+  const merged = { ...defaults, ...Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)) };
+  // The server accepts retry 0 only with one replica.
+  return merged.retry === 0 ? { ...merged, replicate: merged.replicate ?? 1 } : merged;
 }
 
 /**

@@ -173,7 +173,7 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     const echo = worker.task('echo', (data) => data);
     const opaque = worker.task('opaque', () => new Map());
     const failing = worker.task('failing', () => Promise.reject(new Error('no')), { backoff: 1 });
-    const unretried = worker.task('once', () => Promise.reject(new Error('no')), { retry: 0, replicate: 1 });
+    const unretried = worker.task('once', () => Promise.reject(new Error('no')), { retry: 0 });
     void run(t, worker);
     await assert.rejects((await unretried.enqueue()).result({ timeout: 20_000 }), JobFailed);
     for (const data of ['text', { a: [1] }, 0, null]) assert.deepEqual(await (await echo.enqueue(data)).result(), data);

@@ -53,7 +53,7 @@ class Threads(WorkerTest):
         self.assertEqual({letter.deliveries for letter in self.disque.dead_letters("sums")}, {1})
 
     def test_a_task_without_retries_ends_at_its_first_failure(self):
-        @self.worker.task(retry=0, replicate=1)
+        @self.worker.task(retry=0)
         def divide(a):
             return 1 / a
 
@@ -61,6 +61,7 @@ class Threads(WorkerTest):
         self.assertRaisesRegex(disque.JobFailed, "dead", divide.enqueue(0).result, PATIENCE)
         [letter] = self.disque.dead_letters("divide")
         self.assertIn("ZeroDivisionError", letter.last_error)
+        self.assertEqual(divide.options["replicate"], 1)
 
     def test_a_task_that_keeps_failing_becomes_a_dead_letter(self):
         @self.worker.task(backoff=datetime.timedelta(milliseconds=1))

@@ -79,7 +79,7 @@ class Task(Generic[P, R_co]):
         check_options(**options)
         self.function = function
         self.queue = queue
-        self.options: JobOptions = {**DEFAULTS, **options}
+        self.options: JobOptions = _merged(DEFAULTS, options)
         self._producer = producer
         self._signature = inspect.signature(function)
 
@@ -91,7 +91,7 @@ class Task(Generic[P, R_co]):
         """The same task with other options of `Disque.add`, such as `delay` or `at`."""
         check_options(**options)
         task = copy.copy(self)
-        task.options = {**self.options, **options}
+        task.options = _merged(self.options, options)
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
@@ -185,3 +185,12 @@ def _final_if_not_retried(job: Job) -> Iterator[None]:
         if isinstance(error, GiveUp) or int(job.id[-1], 16) % 2:
             raise
         raise GiveUp(f"{type(error).__name__}: {error}") from error
+
+
+def _merged(defaults: JobOptions, options: JobOptions) -> JobOptions:
+    """The server accepts `retry=0` only with one replica."""
+    merged: JobOptions = {**defaults, **options}
+    retry = merged.get("retry")
+    if retry is not None and not retry and merged.get("replicate") is None:
+        merged["replicate"] = 1
+    return merged
