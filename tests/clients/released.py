@@ -21,6 +21,12 @@ EXCEPTIONS: dict[str, str] = dict.fromkeys(
     ["test_worker.Threads.test_what_is_not_done_in_time_is_given_back", "what is not done in time is given back"],
     "it expects a shutdown to count as a failure, in `nacks`",
 )
+#: The same for tests whose failure depends on chance, and which may therefore pass.
+CHANCE_EXCEPTIONS: dict[str, str] = {
+    "test_pool.FrozenNode.test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder": (
+        "it looks for a wrong `STALE` until the jobs of the frozen node have failed over"
+    ),
+}
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -85,15 +91,16 @@ def run(old, module, python):
     cases = [("skip" if "# SKIP" in name else status, name) for status, name in CASE.findall(result.stdout)]
     if not cases or (result.returncode and all(status != "not ok" for status, _ in cases)):
         cases.append(("not ok", f"{module.name} ended with status {result.returncode} after {len(cases)} cases"))
-    if any(status == "not ok" and name not in EXCEPTIONS for status, name in cases):
+    if any(status == "not ok" and name not in EXCEPTIONS | CHANCE_EXCEPTIONS for status, name in cases):
         print(f"== {module} of {RELEASE}", result.stdout, result.stderr, sep="\n", file=sys.stderr)
     return cases
 
 
 def report(cases):
+    reasons = EXCEPTIONS | CHANCE_EXCEPTIONS
     for status, name in cases:
-        if status == "not ok" and name in EXCEPTIONS:
-            print(f"excluded {RELEASE}: {name}: {EXCEPTIONS[name]}")
+        if status == "not ok" and name in reasons:
+            print(f"excluded {RELEASE}: {name}: {reasons[name]}")
         else:
             print(f"{status} {RELEASE}: {name}")
     for name in EXCEPTIONS.keys() - {name for status, name in cases if status == "not ok"}:

@@ -109,13 +109,9 @@ class FrozenNode(ServerTest):
         # While the third node is slow, the second gets a replica of every job.
         eventually(add_jobs, "the second node lacks a job")
         nodes[0].process.send_signal(signal.SIGSTOP)
-        # The ID of a job decides which holder runs a forwarded command.
-        for job in jobs:
-            try:
-                client.command("WORKING", job.id, "TOKEN", job.token)
-            except disque.Stale:
-                break
-        self.assertIsNone(client._run(Lease(job, 0).renew(client._core)))
+        # The other holder takes the job over for the command, long before the frozen node has failed.
+        for job in jobs[:3]:
+            self.assertIsNone(client._run(Lease(job, 0).renew(client._core)))
 
     def test_a_large_write_to_a_frozen_node_times_out(self):
         server = self.server()
