@@ -123,6 +123,23 @@ fn events_of_links_that_nobody_has_are_ignored() {
     assert_eq!(net.lines(0), before);
 }
 
+#[test]
+fn trying_a_silent_members_other_address_leaves_no_work_due() {
+    let mut net = Net::of(0);
+    net.add_node(1, EngineSettings { node_timeout: Millis(500), ..EngineSettings::default() });
+    let (engine, mut effects) = (&mut net.nodes[0].engine, disque::internals::Effects::new());
+    ask(engine, START, ClusterRequest::Meet { ip: ip(0), port: 7711, bus_port: 17_711 }, &mut effects);
+    engine.advance(START, &mut effects);
+    let header = Header { ip: Some(ip(22)), features: Some(Features::OURS), ..header(id(2)) };
+    let message = Message::Pong { gossip: Vec::new() };
+    engine.step(START, Input::Message { via: Via::Own(LinkId(1)), header: &header, message }, &mut effects);
+    for now in [START, START + Millis(251)] {
+        engine.advance(now, &mut effects);
+        assert!(engine.next_deadline().is_none_or(|at| at > now), "{now:?}");
+    }
+    assert!(net.members(0).contains(&id(2)));
+}
+
 /// One thing that may come from anywhere.
 #[derive(Clone, Debug)]
 enum Odd {

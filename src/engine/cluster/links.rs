@@ -103,13 +103,14 @@ impl Cluster {
         if turn.now.since(self.tick_at) > LATE {
             self.restart_ping_clocks(turn.now);
         }
-        self.tick_at = turn.now + TICK;
         self.try_seeds(turn);
         self.drop_old_handshakes(turn);
         self.watch_nodes(turn);
         self.notice_refusal(turn);
         self.open_links(turn);
         self.repeat_greetings(turn);
+        // Last, since the links that the steps above wake the tick for are open by now.
+        self.tick_at = turn.now + TICK;
     }
 
     fn open_links(&mut self, turn: &mut Turn<'_>) {
