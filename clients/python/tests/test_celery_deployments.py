@@ -12,6 +12,8 @@ from servers import PATIENCE, await_members, eventually, free_port
 from support import statistic
 from test_celery_faults import CeleryTest
 
+DURABLE = ("--appendonly", "yes", "--appendfsync", "always")
+
 
 class LoadBalancer(CeleryTest):
     def setUp(self):
@@ -130,6 +132,57 @@ def long():
         self.assertIsInstance(pickle.loads(pickle.dumps(refusal.exception)), disque.QueuePaused)
         locked = self.server("--requirepass", "secret").address
         self.assertRaises(OperationalError, self.app(f"disque://:wrong@{locked}").send_task, "echo")
+
+
+class Restarts(CeleryTest):
+    def restart_with_prefetched_tasks(self, nodes, *options):
+        """One task runs and three wait in the worker. Return how often each was received."""
+        code = f"""
+import os, time
+@app.task(name="long", acks_late=True)
+def long():
+    print("long has begun")
+    while not os.path.exists("{nodes[0].dir}/end"): time.sleep(0.01)
+"""
+        url = "disque://" + ",".join(node.address for node in nodes)
+        app = self.app(url, broker_transport_options={"retry": 600})
+        self.start_worker("--without-mingle", *options, code=code)
+        results = [app.send_task("long"), *(app.send_task("echo", [number]) for number in range(3))]
+        eventually(lambda: self.log().count("] received") == 4 and "has begun" in self.log(), "all are fetched")
+        for node in nodes:
+            node.kill()
+        eventually(lambda: "3 messages wait" in self.log(), "they cannot be given back")
+        for node in nodes:
+            node.start()
+        eventually(lambda: self.log().count("Connected to disque") == 2, "it reconnects")
+        open(f"{nodes[0].dir}/end", "w").close()
+        self.assertEqual([result.get(timeout=PATIENCE) for result in results], [None, 0, 1, 2])
+        self.check_works(app)
+        return [self.log().count(f"[{result.id}] received") for result in results]
+
+    def test_prefetched_tasks_are_given_back(self):
+        self.assertEqual(self.restart_with_prefetched_tasks(self.cluster(*DURABLE)), [1, 2, 2, 2])
+
+    def test_tasks_that_a_thread_pool_still_has_are_not_given_back(self):
+        node = self.server(*DURABLE)
+        self.assertEqual(self.restart_with_prefetched_tasks([node], "-P", "threads"), [1, 1, 1, 1])
+        self.assertNotIn(b"cmdstat_nack", self.client(node).command("INFO", "commandstats"))
+
+    def test_a_message_that_another_consumer_has_by_now_is_not_given_back(self):
+        node = self.server(*DURABLE)
+        client = self.client(node, rounds=16)
+        with kombu.Connection(f"disque://{node.address}", transport_options={"retry": 600}) as connection:
+            queue = connection.SimpleQueue("q")
+            for body in ("taken", "left"):
+                queue.put(body)
+            taken, left = (queue.get(timeout=PATIENCE).delivery_tag for _ in range(2))
+            client.enqueue(taken)
+            client.fetch("q")
+            client.add("other", "makes the deliveries durable")
+            node.kill()
+        node.start()
+        [job] = client.fetch("q", timeout=PATIENCE)
+        self.assertEqual((job.id, job.nacks, client.length("q")), (left, 0, 0))
 
 
 class Cluster(CeleryTest):

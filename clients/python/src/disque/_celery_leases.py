@@ -13,8 +13,11 @@ from . import _fork
 from ._celery_cluster import log
 from ._lease import Lease
 from .client import Disque
-from .errors import OUTAGES, DisqueError
+from .errors import OUTAGES, DisqueError, Stale
 from .jobs import Job
+
+#: Seconds between attempts to give back a message that the node does not hold, or not yet.
+RETURN_INTERVAL = 2.0
 
 
 class Leases:
@@ -58,11 +61,20 @@ def is_shutting_down() -> bool:
 
 def running_tasks() -> dict[str, Any]:
     """The requests that this process's Celery worker runs, by job ID."""
+    return _requests("active_requests")
+
+
+def pooled_tasks() -> set[str]:
+    """The job IDs of the requests that Celery has passed to its pool. A thread pool runs them even after an outage."""
+    return {id for id, request in _requests("reserved_requests").items() if getattr(request, "_apply_result", None)}
+
+
+def _requests(kind: str) -> dict[str, Any]:
     if not (state := sys.modules.get("celery.worker.state")):
         return {}
     while True:
         try:
-            return {request.message.delivery_tag: request for request in list(state.active_requests)}
+            return {request.message.delivery_tag: request for request in list(getattr(state, kind))}
         except RuntimeError:  # Another thread has changed the set.
             continue
 
@@ -77,6 +89,36 @@ class Survivor:
     pool_job: Any = None
 
 
+@dataclass
+class Unwanted:
+    """A message that could not be given back, and that this process will not work on."""
+
+    disque: Disque
+    token: int
+    #: When its lease ends, on the monotonic clock.
+    until: float
+    due: float = 0.0
+
+    def give_back(self, id: str) -> bool:
+        """Return whether to try again. Unlike ENQUEUE, a NACK with a token cannot take the job from its next worker."""
+        if time.monotonic() < self.due:
+            return True
+        if time.monotonic() > self.until:
+            return False
+        try:
+            if self.disque.command("NACK", id, "TOKEN", self.token, "DELAY", 0, "NOCOUNT"):
+                return False
+        except OUTAGES:
+            return True
+        except Stale:
+            pass
+        except DisqueError as error:  # Such as from a server without NOCOUNT.
+            log.warning("job %s waits for its retry time: %s", id, error)
+            return False
+        self.due = time.monotonic() + RETURN_INTERVAL
+        return True
+
+
 class Survivors:
     """The messages that this process is still responsible for after an outage. It has a thread while there are any."""
 
@@ -86,6 +128,7 @@ class Survivors:
 
     def _after_fork(self) -> None:
         self._by_id: dict[str, Survivor] = {}
+        self._unwanted: dict[str, Unwanted] = {}
         self._lock = threading.Lock()
         #: Held during a renewal.
         self._renewing = threading.Lock()
@@ -106,8 +149,14 @@ class Survivors:
     def acknowledge(self, id: str, disque: Disque) -> None:
         self._add(id, Survivor(disque, None))
 
+    def give_back(self, id: str, lease: Lease, disque: Disque, retry: float) -> None:
+        with self._lock:
+            self._unwanted[id] = Unwanted(disque, lease.fence, time.monotonic() + lease.remaining(retry))
+            self._need_thread()
+
     def absorb(self, job: Job) -> bool:
         """Whether a fetched job is running or done here already."""
+        self._unwanted.pop(job.id, None)
         if (survivor := self._by_id.get(job.id)) and survivor.lease:
             survivor.lease.redelivered(job)
         return survivor is not None
@@ -115,6 +164,7 @@ class Survivors:
     def release(self, *ids: str) -> None:
         """Waits for a renewal in progress, as `Leases.release` does."""
         for id in ids:
+            self._unwanted.pop(id, None)
             if id in self._by_id:
                 with self._renewing:
                     self._by_id.pop(id, None)
@@ -122,15 +172,18 @@ class Survivors:
     def _add(self, id: str, survivor: Survivor) -> None:
         with self._lock:
             self._by_id[id] = survivor
-            if not self._has_thread:
-                self._has_thread = True
-                threading.Thread(target=self._run, name="disque-survivors", daemon=True).start()
+            self._need_thread()
+
+    def _need_thread(self) -> None:
+        if not self._has_thread:
+            self._has_thread = True
+            threading.Thread(target=self._run, name="disque-survivors", daemon=True).start()
 
     def _run(self) -> None:
         while True:
             time.sleep(0.2)
             with self._lock:
-                if not self._by_id:
+                if not (self._by_id or self._unwanted):
                     self._has_thread = False
                     return
             running = running_tasks()
@@ -138,6 +191,16 @@ class Survivors:
                 with self._renewing:
                     if self._by_id.get(id) is survivor and not self._tend(id, survivor, id in running):
                         del self._by_id[id]
+            self._return_unwanted()
+
+    def _return_unwanted(self) -> None:
+        """Stops after a second, since the leases of running tasks matter more."""
+        until = time.monotonic() + 1
+        for id, unwanted in list(self._unwanted.items()):
+            if self._unwanted.get(id) is unwanted and not unwanted.give_back(id):
+                self._unwanted.pop(id, None)
+            if time.monotonic() > until:
+                return
 
     def _tend(self, id: str, survivor: Survivor, is_running: bool) -> bool:
         """Return whether anything is left to do."""

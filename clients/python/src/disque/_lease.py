@@ -33,13 +33,19 @@ class Lease:
         #: Sent with every renewal.
         self.progress: str | None = None
         self.token = job.token
+        #: The token, also if GETJOB was not asked for it. Outside groups it is the number of the attempt.
+        self.fence = job.token or job.attempt
         #: When to call `renew`, on the monotonic clock.
         self.due = self._renewed + first_renewal
 
     def redelivered(self, job: Job) -> None:
         """The same worker has fetched the job again, which starts a new lease."""
-        self.token = job.token
+        self.token, self.fence = job.token, job.token or job.attempt
         self.due = self._renewed = time.monotonic()
+
+    def remaining(self, assumed_retry: float) -> float:
+        """Seconds until the lease ends."""
+        return self._renewed + (self._seconds or assumed_retry) - time.monotonic()
 
     def renew(self, core: Core) -> Call[Reason | None]:
         """Return a reason if the job is over, or may be with another worker."""

@@ -27,7 +27,7 @@ from ._celery_bindings import FORGET_AFTER, FRESH, Bindings, Route
 from ._celery_cluster import log, open_client, replication_timeout
 from ._celery_errors import operational_errors
 from ._celery_fetcher import WAIT, Fetcher
-from ._celery_leases import Leases, is_shutting_down, running_tasks, survivors
+from ._celery_leases import Leases, is_shutting_down, pooled_tasks, running_tasks, survivors
 from ._celery_messages import Message, Revocations
 from ._pool import process_name
 from ._protocol import ConnectionFailed
@@ -320,9 +320,17 @@ class Channel(virtual.Channel):
         self.disque.nack(*ids) if failed else self.disque.enqueue(*ids)
 
     def put_back(self, ids: list[str]) -> None:
-        """`give_back` while closing, which must not fail."""
+        """`give_back` while closing, which must not fail. In an outage, a thread keeps trying."""
+        leases = {id: lease for id in ids if (lease := self.leases.take(id))}
+        # Before the attempt, during which a thread pool may finish some of them.
+        pooled = pooled_tasks()
         try:
             self.give_back(*ids, failed=False)
+        except OUTAGES as error:
+            log.warning("%d messages wait until a node answers, or for their retry time: %s", len(ids), error)
+            for id, lease in leases.items():
+                if id not in pooled:
+                    survivors.give_back(id, lease, self.disque, self.retry)
         except DisqueError as error:
             log.warning("%d messages wait for their retry time: %s", len(ids), error)
 
