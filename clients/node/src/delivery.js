@@ -9,7 +9,7 @@ const { CLUSTER, ROUTE, STATE } = require('./client.js');
 const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain, Unreachable, Unsupported } = require('./errors.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { dataJson } = require('./json.js');
-const { Lease } = require('./lease.js');
+const { Lease, isAtLeastOnce } = require('./lease.js');
 const { warnOnce } = require('./options.js');
 const { Then } = require('./then.js');
 const { sleep, startTimer } = require('./timing.js');
@@ -71,6 +71,8 @@ class Delivery {
   #state;
   #context;
   #lease;
+  /** A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end. */
+  #isLastAttempt;
   /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
   #loss;
   /** @type {Outcome | undefined} */
@@ -81,8 +83,10 @@ class Delivery {
   /**
    * @param {Job} job
    * @param {Context} context
+   * @param {boolean} isTask
    */
-  constructor(job, context) {
+  constructor(job, context, isTask) {
+    this.#isLastAttempt = isTask && !isAtLeastOnce(job.id);
     this.id = job.id;
     this.token = job.token;
     this.#job = job;
@@ -267,17 +271,18 @@ class Delivery {
     const wasAborted = signal?.aborted && isAbort(thrown);
     const error = wasAborted && !(thrown instanceof JobAborted) ? signal.reason : thrown;
     if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit')) this.report(error);
+    const dead = error instanceof GiveUp || this.#isLastAttempt;
     // After a lost lease, NACK would queue a job that another worker is running.
-    if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !(error instanceof GiveUp))) return;
+    if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !dead)) return;
     const { disque } = this.#context;
     /** @type {import('./index.d.ts').NackOptions} */
     const failure =
-      error instanceof TryAgain ? { delay: this.#delayOf(error), reason: error.message || undefined } : { reason: describe(error) };
-    if (error instanceof Snooze) Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
+      error instanceof TryAgain && !dead ? { delay: this.#delayOf(error), reason: error.message || undefined } : { reason: describe(error) };
+    if (error instanceof Snooze && !dead) Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
     // A shutdown is no failure of the job.
-    if (error instanceof JobAborted && error.reason === 'shutdown') failure.count = false;
+    if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
     try {
-      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, dead: error instanceof GiveUp });
+      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, dead });
       // Without a token, a second NACK could take the job from its next worker.
       await this.#persist(nack, (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost)));
     } catch (refusal) {

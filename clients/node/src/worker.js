@@ -123,6 +123,8 @@ class Worker extends EventEmitter {
       signal?.removeEventListener('abort', stop);
       this.#closing.abort(new Unreachable('the worker stopped before a node answered; the job will be delivered again'));
       this.disque.close();
+      // Outcomes that were not recorded are reported now, since the program may exit as soon as this returns.
+      await atMost(Promise.all(this.#slots.values()), CLEANUP);
       this.#reset();
     }
     if (this.#failure) throw this.#failure;
@@ -202,7 +204,7 @@ class Worker extends EventEmitter {
 
   #start(job) {
     if (this.#deliveriesById.get(job.id)?.absorb(job)) return;
-    const delivery = new Delivery(job, this.#context);
+    const delivery = new Delivery(job, this.#context, this.#taskQueues.includes(job.queue));
     this.#deliveriesById.set(job.id, delivery);
     this.#slots.set(delivery, this.#work(job, delivery));
   }

@@ -191,6 +191,37 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(echo.enqueue({ user: Promise.resolve() }), /await/);
   });
 
+  test('a task without retries ends when it is interrupted', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address, { grace: 0 });
+    let started = 0;
+    const hang = () => (started++, latch());
+    const limited = await worker.task('time limit', hang, { retry: 0, timeLimit: 50 }).enqueue();
+    const stopped = await worker.task('stopped', hang, { retry: 0 }).enqueue();
+    await worker.task('retried', hang).enqueue();
+    const overdue = once(worker, 'error');
+    const running = run(t, worker);
+    await Promise.all([overdue, eventually(() => started === 3, 'all run')]);
+    worker.stop();
+    await running;
+    assert.deepEqual((await disque.wait([limited.id, stopped.id], { timeout: 1 })).map(({ reason }) => reason), ['dead', 'dead']);
+    assert.match((await disque.deadLetters('time limit'))[0].lastError, /time limit/);
+    assert.equal(await disque.length('retried'), 1);
+  });
+
+  test('an acknowledgement that is lost at shutdown is reported before run() ends', async (t) => {
+    const { server, address, disque } = await single(t);
+    const frozen = latch();
+    const q = () => void frozen.resolve(server.process.kill('SIGSTOP'));
+    const id = await disque.add('q', 'x');
+    const { worker, stop } = work(t, address, { q }, { concurrency: 1, replyTimeout: 300, rounds: 50 });
+    const reported = [];
+    worker.on('error', (error, job) => reported.push([job?.id, /delivered again/.test(error.message)]));
+    await frozen;
+    await stop();
+    assert.deepEqual(reported.at(-1), [id, true]);
+  });
+
   test('a task that is sent to a topic succeeds without a result', async (t) => {
     const { disque } = await single(t);
     await disque.bind('topic', 'q');

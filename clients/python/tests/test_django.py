@@ -8,6 +8,7 @@ import pathlib
 import subprocess
 import sys
 import tempfile
+import threading
 import unittest
 
 import django
@@ -24,6 +25,10 @@ TASKS = {
     "retrying": {
         "BACKEND": "disque.django.DisqueBackend",
         "OPTIONS": {"url": URL, "attempts": 3, "backoff": 0.01, "queue_prefix": "retrying:"},
+    },
+    "once": {
+        "BACKEND": "disque.django.DisqueBackend",
+        "OPTIONS": {"url": URL, "attempts": 3, "retry": 0, "queue_prefix": "once:"},
     },
     "mistaken": {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": {"retries": 3}},
 }
@@ -98,6 +103,14 @@ class Project(unittest.TestCase):
         result = finished(task.enqueue(3))
         self.assertEqual((result.return_value, result.attempts, len(result.errors)), ([result.id, "RUNNING"], 3, 2))
         self.assertEqual(finished(task.enqueue(4)).status, "FAILED")
+
+    def test_a_task_that_cannot_run_again_fails_at_once(self):
+        worker = task_backends["once"].worker(["default"], threads=1)
+        thread = threading.Thread(target=worker.run)
+        thread.start()
+        self.addCleanup(thread.join)
+        self.addCleanup(worker.stop)
+        self.assertEqual(finished(self.tasks.flaky.using(backend="once").enqueue(2)).status, "FAILED")
 
     def test_a_deferred_task_waits_and_fails_if_its_job_is_cancelled(self):
         later = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=40)

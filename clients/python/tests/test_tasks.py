@@ -3,6 +3,8 @@
 import asyncio
 import datetime
 import json
+import os
+import signal
 import threading
 from unittest import mock
 
@@ -62,6 +64,60 @@ class Threads(WorkerTest):
         [letter] = self.disque.dead_letters("divide")
         self.assertIn("ZeroDivisionError", letter.last_error)
         self.assertEqual(divide.options["replicate"], 1)
+
+    def test_a_task_without_retries_ends_when_it_is_interrupted(self):
+        started, release = threading.Semaphore(0), threading.Event()
+        self.addCleanup(release.set)
+
+        async def hang():
+            started.release()
+            while not release.is_set():
+                await asyncio.sleep(0.01)
+
+        limited = self.worker.task(queue="time-limit", retry=0, time_limit=0.05)(hang)
+        stopped = self.worker.task(queue="shutdown", retry=0)(hang)
+        retried = self.worker.task(queue="retried")(hang)
+        handles = {task.queue: task.enqueue() for task in (limited, stopped)}
+        retried.enqueue()
+        self.worker.grace = 0
+        stop = self.start()
+        for _ in range(3):
+            self.assertTrue(started.acquire(timeout=PATIENCE))
+        eventually(lambda: self.has_logged("aborted: time-limit"), "the limit has passed")
+        stop()
+        for reason, handle in handles.items():
+            self.assertRaisesRegex(disque.JobFailed, "dead", handle.result, 0)
+            self.assertIn(reason, self.disque.dead_letters(reason)[0].last_error)
+        self.assertEqual(self.disque.length("retried"), 1)
+
+    def test_a_task_without_retries_that_arrives_during_a_shutdown_runs(self):
+        self.enter(mock.patch("disque._slots.WAIT", PATIENCE))
+        self.enter(mock.patch("disque._async_slots.WAIT", PATIENCE))
+        self.worker.threads = self.worker.tasks = 1
+        task = self.worker.task(queue="q", retry=0)(lambda: 7)
+        self.start()
+        eventually(lambda: (self.disque.queue("q") or {}).get("blocked"), "GETJOB is open")
+        self.worker.stop()
+        self.assertEqual(task.enqueue().result(PATIENCE), 7)
+
+    def test_an_acknowledgement_that_is_lost_at_shutdown_is_logged(self):
+        patient = {"reply_timeout": 0.2, "rounds": 50}
+        self.worker = self.package.Worker(client=lambda: self.package.Disque(self.node.address, **patient))
+        self.worker.threads = self.worker.tasks = 1
+        self.worker.grace = 0
+        frozen = threading.Event()
+
+        @self.worker.task
+        def freeze():
+            self.node.process.send_signal(signal.SIGSTOP)
+            os.waitpid(self.node.process.pid, os.WUNTRACED)
+            frozen.set()
+
+        id = freeze.enqueue().id
+        stop = self.start()
+        self.assertTrue(frozen.wait(PATIENCE))
+        stop()
+        self.assertEqual(sum(f"job {id} may be delivered again" in line for line in self.logged), 1, self.logged)
 
     def test_a_task_that_keeps_failing_becomes_a_dead_letter(self):
         @self.worker.task(backoff=datetime.timedelta(milliseconds=1))

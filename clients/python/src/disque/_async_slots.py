@@ -10,8 +10,8 @@ from typing import Any
 
 from ._async_wire import AsyncWire
 from ._core import Core
-from ._delivery import Delivery, Outcome, put_back
-from ._work import CLEANUP, WAIT, Functions, log, next_pause
+from ._delivery import Delivery, Outcome
+from ._work import CLEANUP, WAIT, Functions, is_at_most_once, log, next_pause
 from .cancellation import JobAborted, Reason
 from .errors import AccessDenied, DisqueError
 from .jobs import Job
@@ -21,8 +21,8 @@ FETCHERS = 8
 
 
 class TaskDelivery(Delivery):
-    def __init__(self, job: Job, time_limit: float | None, handler: asyncio.Task[Outcome]) -> None:
-        super().__init__(job, time_limit)
+    def __init__(self, job: Job, functions: Functions[Any], handler: asyncio.Task[Outcome]) -> None:
+        super().__init__(job, functions)
         self.handler = handler
         self.aborted: Reason | None = None
         self.abandon_at = math.inf
@@ -59,6 +59,8 @@ class AsyncSlots:
         self._stopping = stopping
         self._free = asyncio.Semaphore(size)
         self._running: dict[str, TaskDelivery] = {}
+        #: The running ones, and those whose outcome the server has not confirmed.
+        self._unsettled: set[TaskDelivery] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_closed = False
         self.failure: BaseException | None = None
@@ -74,8 +76,12 @@ class AsyncSlots:
         self._is_closed = True
         for delivery in self._running.values():
             delivery.abort("shutdown")
-        if self._tasks:
-            await asyncio.wait(self._tasks, timeout=CLEANUP + 2 * self._core.pool.reply_timeout)
+        try:
+            if self._tasks:
+                await asyncio.wait(self._tasks, timeout=CLEANUP + 2 * self._core.pool.reply_timeout)
+        finally:
+            for delivery in self._unsettled:
+                delivery.warn_unrecorded()
         for task in self._tasks:
             task.cancel()
 
@@ -108,11 +114,12 @@ class AsyncSlots:
         if running := self._running.get(job.id):
             running.lease.redelivered(job)
             return False
-        if self._stopping.is_set():
-            await self._run(put_back(self._core, job))
+        # A job that cannot be given back gets the rest of the grace period.
+        if self._is_closed if is_at_most_once(job) else self._stopping.is_set():
+            await self._run(Delivery(job, self._functions).put_back(self._core))
             return False
-        time_limit = self._functions._time_limit(job.queue)
-        self._running[job.id] = delivery = TaskDelivery(job, time_limit, asyncio.create_task(self._invoke(job)))
+        self._running[job.id] = delivery = TaskDelivery(job, self._functions, asyncio.create_task(self._invoke(job)))
+        self._unsettled.add(delivery)
         self._start(self._watch(delivery))
         return True
 
@@ -128,6 +135,7 @@ class AsyncSlots:
                     await self._run(delivery.renew(self._core))
             del self._running[delivery.job.id]
             await self._run(delivery.settle(self._core, delivery.outcome(), lambda: self._is_closed))
+            self._unsettled.discard(delivery)
         finally:
             if timer:
                 timer.cancel()

@@ -10,13 +10,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from typing import Any
 
 from . import _results
 from ._core import Core, seconds
 from ._lease import Lease
 from ._protocol import Call
 from ._results import Then
-from ._work import GiveUp, Snooze, TryAgain, log
+from ._work import Functions, GiveUp, Snooze, TryAgain, is_at_most_once, log
 from .cancellation import JobAborted
 from .errors import OUTAGES, Cancelled, DisqueError, Refused, ReplyLost, Stale, Unsupported
 from .jobs import Job
@@ -50,11 +51,14 @@ class Outcome:
 class Delivery:
     """The caller must not let `renew` overlap or follow `settle`: WORKING would take a job out of its queue again."""
 
-    def __init__(self, job: Job, time_limit: float | None) -> None:
+    def __init__(self, job: Job, functions: Functions[Any]) -> None:
         self.job = job
         self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL)
-        self.deadline = time.monotonic() + (time_limit or math.inf)
+        self.deadline = time.monotonic() + (functions._time_limit(job.queue) or math.inf)
         self._last_renewal = time.monotonic()
+        #: A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
+        self._is_last_attempt = job.queue in functions._tasks and is_at_most_once(job)
+        self._has_warned = False
 
     @property
     def due(self) -> float:
@@ -79,11 +83,24 @@ class Delivery:
                 # Without a token, a second NACK could take the job from its next worker.
                 is_safe = outcome.error is None or self.lease.token or not isinstance(error, ReplyLost)
                 if not (isinstance(error, OUTAGES) and is_safe) or is_closed():
-                    text = "job %s may be delivered again, since its outcome was not recorded: %s"
-                    return log.warning(text, self.job.id, error)
+                    return self.warn_unrecorded(error)
                 if attempt == 0:
                     log.warning("the outcome of job %s is recorded once a node answers: %s", self.job.id, error)
             yield "sleep", SETTLE_RETRY
+
+    def warn_unrecorded(self, why: object = "the worker stopped before a node answered") -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("job %s may be delivered again, since its outcome was not recorded: %s", self.job.id, why)
+
+    def put_back(self, core: Core) -> Call[None]:
+        """Queue the job again, whose handler has not started."""
+        if is_at_most_once(self.job):  # ENQUEUE would ignore it.
+            return (yield from self.settle(core, Outcome(error=JobAborted("shutdown")), lambda: True))
+        try:
+            yield from core.on_jobs("ENQUEUE", [self.job.id])
+        except DisqueError as error:
+            log.warning("job %s waits for its retry time: %s", self.job.id, error)
 
     def _succeed(self, core: Core, returned: object) -> Call[None]:
         if not isinstance(returned, Then):
@@ -137,7 +154,7 @@ class Delivery:
         if not is_repeat:
             _log_failure(job, error)
         delay, reason = None, _describe(error)
-        if isinstance(error, GiveUp):
+        if isinstance(error, GiveUp) or (self._is_last_attempt and job.cancellation.reason != "cancelled"):
             return (yield from self._dead_letter(core, reason))
         if isinstance(error, TryAgain):
             delay, reason = _delay(job, error), _one_line(str(error))
@@ -161,14 +178,6 @@ class Delivery:
         except Unsupported:
             yield from core.add(f"{job.queue}.dead", job.body, 5.0, {"attributes": job.attributes})
             yield from core.ack([job.id], self.lease.token)
-
-
-def put_back(core: Core, job: Job) -> Call[None]:
-    """Queue a job again whose handler has not started."""
-    try:
-        yield from core.on_jobs("ENQUEUE", [job.id])
-    except DisqueError as error:
-        log.warning("job %s waits for its retry time: %s", job.id, error)
 
 
 def _log_failure(job: Job, error: BaseException) -> None:

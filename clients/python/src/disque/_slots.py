@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._delivery import Delivery, Outcome, put_back
+from ._delivery import Delivery, Outcome
 from ._overrides import WorkerCore
-from ._work import WAIT, Functions, log, next_pause
+from ._work import WAIT, Functions, is_at_most_once, log, next_pause
 from .cancellation import JobAborted, Reason
 from .client import Disque
 from .errors import AccessDenied, DisqueError
@@ -17,8 +17,8 @@ from .jobs import Job
 
 
 class LockedDelivery(Delivery):
-    def __init__(self, job: Job, time_limit: float | None) -> None:
-        super().__init__(job, time_limit)
+    def __init__(self, job: Job, functions: Functions[Any]) -> None:
+        super().__init__(job, functions)
         #: Held while the lease is renewed.
         self.lock = threading.Lock()
         self.thread = threading.current_thread()
@@ -37,6 +37,8 @@ class Slots:
         self._stopping = stopping
         self._lock = threading.Lock()
         self._running: dict[str, LockedDelivery] = {}
+        #: Removed from `_running`, while the server has not confirmed the outcome.
+        self._settling: set[LockedDelivery] = set()
         self._threads: set[threading.Thread] = set()
         #: Those of `_threads` that fetch jobs. A handler may rename its thread, so the name does not tell.
         self._slots: set[threading.Thread] = set()
@@ -78,6 +80,8 @@ class Slots:
         until = time.monotonic() + WAIT + 2 * self._core.pool.reply_timeout
         for thread in self._threads:
             thread.join(max(0, until - time.monotonic()))
+        for delivery in self._settling.copy():
+            delivery.warn_unrecorded()
 
     def _start(self, name: str, target: Callable[[], None]) -> threading.Thread:
         thread = threading.Thread(target=target, name=name, daemon=True)
@@ -98,8 +102,10 @@ class Slots:
             return self._running.get(delivery.job.id) is delivery and bool(self._running.pop(delivery.job.id))
 
     def _settle(self, delivery: LockedDelivery, outcome: Outcome) -> None:
+        self._settling.add(delivery)
         with delivery.lock:
             self._disque._run(delivery.settle(self._core, outcome, self._closed.is_set))
+        self._settling.discard(delivery)
 
     def _fetch(self) -> None:
         failures = 0
@@ -120,15 +126,16 @@ class Slots:
 
     def _process(self, job: Job) -> bool:
         """Return whether this thread is still a slot."""
-        delivery = LockedDelivery(job, self._functions._time_limit(job.queue))
+        delivery = LockedDelivery(job, self._functions)
         with self._lock:
             if running := self._running.get(job.id):
                 running.lease.redelivered(job)
                 return True
-            if not self._stopping.is_set():
+            # A job that cannot be given back gets the rest of the grace period.
+            if not (self._closed if is_at_most_once(job) else self._stopping).is_set():
                 running = self._running[job.id] = delivery
         if running is None:
-            self._disque._run(put_back(self._core, job))
+            self._disque._run(delivery.put_back(self._core))
             return False
         outcome = self._invoke(job)
         if not self._remove(delivery):

@@ -73,6 +73,8 @@ class Functions(Generic[F]):
         self.by_queue: dict[str, F] = {}
         self._around: list[Around] = []
         self._task_queues: list[str] = []
+        #: The queues of typed tasks and of Django's, whether or not they take turns.
+        self._tasks: set[str] = set()
         self._task_turn = 0
         self._task_producer: Producer | None = None
 
@@ -122,6 +124,7 @@ class Functions(Generic[F]):
             task: Task[..., Any] = Task(function, queue or function.__name__, self._task_producer, options)  # type: ignore[arg-type]
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(getattr(task, self._task_handler))
             self._task_queues.append(task.queue)
+            self._tasks.add(task.queue)
             return task
 
         return register if function is None else register(function)
@@ -160,6 +163,11 @@ class Functions(Generic[F]):
 def _check_time_limit(seconds: float | None) -> None:
     if seconds is not None and not seconds > 0:
         raise ValueError("time_limit must be a positive number of seconds")
+
+
+def is_at_most_once(job: Job) -> bool:
+    """A job with `retry=0`, whose ID ends in an even number, is never delivered again."""
+    return int(job.id[-1], 16) % 2 == 0
 
 
 def next_pause(failures: int) -> float:

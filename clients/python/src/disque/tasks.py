@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ca
 
 from ._core import Duration, JobOptions, add_timeout, check_options, seconds
 from ._results import Then, exact_json
-from ._work import GiveUp, log
+from ._work import GiveUp, is_at_most_once, log
 from .errors import JobFailed, NoResult
 from .jobs import End, Job
 
@@ -178,11 +178,11 @@ def _encode(job: Job, returned: object) -> object:
 
 @contextlib.contextmanager
 def _final_if_not_retried(job: Job) -> Iterator[None]:
-    """A job with `retry=0`, whose ID ends in an even number, never runs again. Its failure ends it."""
+    """A job with `retry=0` never runs again, so hooks and the log see its failure as final."""
     try:
         yield
     except Exception as error:
-        if isinstance(error, GiveUp) or int(job.id[-1], 16) % 2:
+        if isinstance(error, GiveUp) or not is_at_most_once(job):
             raise
         raise GiveUp(f"{type(error).__name__}: {error}") from error
 

@@ -140,6 +140,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         worker = Worker(self._settings.url, tls=self._settings.tls, **options)
         prefixed = [self._settings.queue_prefix + name for name in names]
         worker.on(*prefixed)(self._handle)
+        worker._tasks.update(prefixed)
         if not list(queues):
             worker._task_queues += prefixed  # QUEUES has no order, so they take turns.
         return worker
