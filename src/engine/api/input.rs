@@ -9,7 +9,7 @@ use super::settings::EngineSettings;
 use super::spill::SpillInput;
 use crate::bus::internal::Message;
 use crate::bus::{Header, Notice};
-use crate::types::{JobId, NodeId};
+use crate::types::{JobId, Millis, NodeId};
 
 /// A client connection as the engine sees it. Never reused, so that a stale one hits nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -155,6 +155,8 @@ pub enum Control {
     UnresolvedSeeds(UnresolvedSeeds),
     /// The driver is about to stop the process on purpose. The other nodes are told what they must know in its absence.
     Shutdown,
+    /// The driver has not run for this long, and has taken in nothing since.
+    Stalled(Millis),
 }
 
 /// The names of `cluster-seeds` whose addresses are not known.

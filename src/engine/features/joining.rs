@@ -1,8 +1,8 @@
-//! The start barrier: a node that has just joined or restarted serves no client until it knows what it has missed.
+//! The start barrier: a node that has just joined, restarted or stalled serves no client until it knows what it has missed.
 //!
 //! That is the cluster's members, users and policies, and the ends of its jobs. Otherwise it would let deleted users in, deliver
 //! jobs that are cancelled, purged or paused, and choose too few replicas. The driver holds its clients back. The engine holds
-//! back new jobs and schedules, and after a restart the timers of jobs and the requests of other nodes for them.
+//! back new jobs and schedules, and after a restart or a stall the timers of jobs and the requests of other nodes for them.
 //!
 //! It probes its peers. A reply proves that the peer takes it for a member, and says how many nodes the peer reaches. Then
 //! it asks for the policies and probes again: that reply arrives behind them and behind the ends (`catch_up.rs`). It needs this
@@ -23,6 +23,8 @@ use crate::engine::store::Store;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 const SILENCE: Millis = Millis(1000);
+/// After a stall of this length, peers may have closed their links or taken jobs over.
+const LONG_STALL: Millis = Millis(2000);
 /// The most messages that are held back. Their senders repeat the others.
 const MAX_DEFERRED: usize = 10_000;
 /// A peer ignores probes until its own handshake is done.
@@ -96,6 +98,13 @@ impl Joining {
     pub(crate) fn node_started(&mut self, store: &mut Store) {
         if !store.nodes.is_alone() || store.nodes.has_untried_seeds() {
             self.begin(store, store.nodes.is_alone());
+        }
+    }
+
+    /// The process has not run for some time.
+    pub(crate) fn node_stalled(&mut self, store: &mut Store, time: Millis) {
+        if time >= LONG_STALL.min(store.rt.settings.node_timeout) && !store.nodes.is_alone() {
+            self.begin(store, self.wait.as_ref().is_some_and(|wait| wait.is_new_member));
         }
     }
 

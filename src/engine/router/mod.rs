@@ -203,6 +203,9 @@ impl Engine {
                 }
             }
             Input::Control(Control::Shutdown) => ownership::announce_stop(&mut self.store, out),
+            Input::Control(Control::Stalled(time)) => {
+                self.features.joining.node_stalled(&mut self.store, time)
+            }
             Input::Control(Control::FastTakeover(is_fast)) => {
                 self.replicator.set_fast_takeover(&mut self.store, is_fast)
             }

@@ -21,25 +21,23 @@ pub(in crate::net) struct Lateness {
 
 impl Lateness {
     /// A turn begins at `now`. The one before it began at `last`; then the loop meant to sleep for `asked`, for ever if
-    /// that is `None`. `quiet` if nothing had arrived, and nothing is left of what came before.
+    /// that is `None`. `quiet` if nothing had arrived, and nothing is left of what came before. Returns the delay
+    /// of a turn that is late.
     pub(in crate::net) fn turn_begins(
         &mut self,
         last: UnixMillis,
         now: UnixMillis,
         asked: Option<Duration>,
         quiet: bool,
-    ) {
-        if let Some(until) = self.catching_up {
-            if quiet || until <= now {
-                self.catching_up = None;
-            }
-            return;
-        }
-        let Some(asked) = asked else { return };
-        let late = Millis(now.since(last).0.saturating_sub(asked.as_millis() as u64));
-        if late > LATE && !quiet {
-            self.catching_up = Some(now + late.min(LONGEST));
-        }
+    ) -> Option<Millis> {
+        let late = asked.map(|asked| Millis(now.since(last).0.saturating_sub(asked.as_millis() as u64)));
+        let late = late.filter(|late| *late > LATE);
+        self.catching_up = match self.catching_up {
+            _ if quiet => None,
+            Some(until) => Some(until).filter(|until| *until > now),
+            None => late.map(|late| now + late.min(LONGEST)),
+        };
+        late
     }
 
     pub(in crate::net) fn is_catching_up(&self) -> bool {

@@ -56,17 +56,17 @@ impl Reactor {
         }
     }
 
-    /// Waits for events, and begins an iteration. `has_work` says that input is left from the previous one.
+    /// Waits for events, and begins an iteration. `has_work` says that input is left from the previous one. Returns
+    /// the delay of an iteration that begins late.
     pub(in crate::net) fn wait(
         &mut self,
         events: &mut Events,
         timeout: Option<Duration>,
         has_work: bool,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Millis>> {
         self.poll.poll(events, timeout)?;
         let last = std::mem::replace(&mut self.now, self.clock.tick());
-        self.lateness.turn_begins(last, self.now, timeout, events.is_empty() && !has_work);
-        Ok(())
+        Ok(self.lateness.turn_begins(last, self.now, timeout, events.is_empty() && !has_work))
     }
 
     pub(in crate::net) fn registry(&self) -> &Registry {

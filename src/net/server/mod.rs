@@ -121,11 +121,15 @@ impl Server {
         loop {
             let has_work = self.has_work();
             let timeout = if has_work { Some(Duration::ZERO) } else { self.time_to_sleep() };
-            match self.reactor.wait(&mut events, timeout, has_work) {
+            let late = match self.reactor.wait(&mut events, timeout, has_work) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 result => result.map_err(RunError::Loop)?,
-            }
+            };
             self.connections.set_time(self.reactor.now());
+            if let Some(late) = late.filter(|_| !self.storage.is_loading()) {
+                self.step(Input::Control(Control::Stalled(late)));
+                self.follow_barrier();
+            }
             self.telemetry.traffic().turn(self.reactor.now());
             self.turn(&events);
             self.continue_loading().map_err(RunError::Aof)?;

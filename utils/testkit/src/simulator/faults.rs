@@ -6,7 +6,7 @@ use disque::aof::SyncPolicy;
 use disque::bus::NodeFlags;
 use disque::engine::{JScan, JScanReply, JobDetails, JobState, JobStates, Persistence, ScanBudget};
 use disque::internals::{Control, Effect, Effects, Input, Reply, Request};
-use disque::types::NodeId;
+use disque::types::{Millis, NodeId};
 
 use super::addresses::Addresses;
 use super::gate::End;
@@ -94,6 +94,9 @@ impl World {
                 self.at(self.now + fault.lasts / 3, Event::Fault { index, phase: Phase::Flap });
             }
             Kind::Pause | Kind::Freeze => {
+                if self.nodes[a].paused == 0 {
+                    self.nodes[a].paused_at = self.now;
+                }
                 self.nodes[a].paused += 1;
                 if fault.kind == Kind::Freeze {
                     self.nodes[a].clock.set_suspended(self.now, true);
@@ -506,7 +509,10 @@ impl World {
         if state.paused > 0 {
             return;
         }
-        // Timers act first, as in a turn of the event loop.
+        let stalled = Control::Stalled(Millis((self.now - state.paused_at) / 1000));
+        self.step(node, Input::Control(stalled));
+        // Timers act before the input that has waited, which the event loop allows when it cannot catch up.
+        let state = &mut self.nodes[node];
         let life = state.life;
         let held: Vec<Event> = state.held.drain(..).collect();
         state.wake_at = self.now;

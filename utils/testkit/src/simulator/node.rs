@@ -85,6 +85,7 @@ pub struct Node {
     pub disk_timers: [u64; 2],
     /// How many faults make the process stand still.
     pub paused: u32,
+    pub paused_at: u64,
     /// What happened to it meanwhile.
     pub held: VecDeque<Event>,
     pub links: HashMap<LinkId, u64, FixedState>,
@@ -129,6 +130,7 @@ impl Node {
             remembers: None,
             disk_timers: [0; 2],
             paused: 0,
+            paused_at: 0,
             held: VecDeque::new(),
             links: HashMap::default(),
             peers: HashMap::default(),

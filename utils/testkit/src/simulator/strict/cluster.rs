@@ -85,9 +85,11 @@ impl Cluster {
         self.world.nodes.get(node)?.engine.as_ref()
     }
 
-    /// Whether the process runs and is not stalled.
+    /// Whether the process runs and is not stalled. After a stall the server holds its clients back until the barrier opens.
     pub fn responds(&self, node: usize) -> bool {
-        self.engine(node).is_some() && !self.world.nodes[node].is_busy()
+        let state = &self.world.nodes[node];
+        self.engine(node).is_some_and(|engine| state.paused_at == 0 || !engine.is_starting())
+            && !state.is_busy()
     }
 
     /// Sends a request on a new connection. Returns the number of the call.
