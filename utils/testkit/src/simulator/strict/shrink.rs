@@ -32,9 +32,14 @@ pub fn shrink(mut scenario: Scenario, kind: &str) -> Scenario {
 }
 
 fn simplifications(scenario: &Scenario) -> Vec<Scenario> {
+    let crashes = scenario
+        .steps
+        .iter()
+        .any(|step| matches!(step.action, Action::Disrupt { kind, .. } if kind.is_crash()));
     let mut all = vec![
         Scenario { nodes: (scenario.nodes - 1).max(3), ..scenario.clone() },
-        Scenario { aof: None, ..scenario.clone() },
+        // Without an AOF a crash loses data, which a scenario with single replicas does not allow for.
+        Scenario { aof: scenario.aof.filter(|_| crashes), ..scenario.clone() },
         Scenario { spills: false, ..scenario.clone() },
         Scenario { skew: 0, ..scenario.clone() },
     ];

@@ -102,11 +102,15 @@ impl<'a> Model<'a> {
                 && added.source == Source::Single
                 && added.due() == added.sent
                 && !added.has("PREPARED");
+            // A queue accepts "a job that replaces another", also if that waited at another node.
+            let has_replaced = added.has("REPLACE")
+                && self.with_key(added).any(|old| old.born() <= added.finished && old.gone() >= added.sent);
             let is_here =
                 added.queue == family.queue && added.call().node == node && job.at(at).queued == 1 << node;
             let has_stayed = job.between(0, at).all(|sample| sample.queued & !(1 << node) == 0)
                 && job.deliveries.iter().all(|delivery| delivery.at > at);
             is_plain
+                && !has_replaced
                 && is_here
                 && has_stayed
                 && job.effective(&["DEQUEUE"]).next().is_none()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::SECOND;
-use super::super::disruption::PROPAGATION;
+use super::super::disruption::{Kind, PROPAGATION};
 use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
 use super::families::{Family, Source};
 use super::origins::Origin;
@@ -145,16 +145,30 @@ impl<'a> Model<'a> {
                     .then_some("at most once, in a fault"),
             };
         }
+        // "A crash while the disk is full can forget an end", also a fan-out. The revived parent then ends in another way.
+        let is_undone = |parent: &Tracked<'a>| {
+            parent.gone() >= gone
+                && self.is_distributed(parent)
+                && self.is_replaced(parent, gone)
+                && self.timeline.during(job.born(), job.born()).any(|fault| fault.kind == Kind::DiskFull)
+                && self.timeline.may_forget(job.holders(gone), job.born(), gone)
+        };
+        if job.origins.iter().any(|entry| entry.fanned_out) && self.members(job.family).any(is_undone) {
+            return Some("replaced before its fan-out was recorded");
+        }
         let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
         (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))
             .then_some("ASYNC, in a fault")
     }
 
-    /// The last time at which an at-most-once job changed its place or was due.
+    /// The last time at which an at-most-once job changed its place, was due, or was to become a dead letter.
     fn last_activity(&self, job: &Tracked<'a>) -> u64 {
         let commits = job.effective(&["ENQUEUE"]).map(|call| call.sent);
         let changes = job.samples.iter().map(|sample| sample.at).filter(|at| at + SKEW < job.expires);
-        changes.chain(commits).chain([self.family(job).due_from(job.born())]).max().unwrap_or(0) + PROPAGATION
+        let dies = Some(job.expires)
+            .filter(|at| *at <= job.gone().saturating_add(SKEW) && self.needs_dead_letter(job));
+        let due = self.family(job).due_from(job.born());
+        changes.chain(commits).chain(dies).fold(due, u64::max) + PROPAGATION
     }
 
     /// Whether a job of the family entered the queue in this time, or met an end there before any node could show it.
@@ -363,8 +377,9 @@ impl<'a> Model<'a> {
             .iter()
             .filter(|other| other.queue == queue && other.born() <= at && other.gone() >= born)
             .count();
-        let found_no_room =
-            self.last_nack(job).is_some_and(|nack| job.at(nack.sent).held & (1 << nack.node) == 0);
+        let found_no_room = self.last_nack(job).is_some_and(|nack| {
+            job.at(nack.sent).held & (1 << nack.node) == 0 && at <= nack.finished.saturating_add(SKEW)
+        });
         room.is_some_and(|room| others >= room) && !found_no_room
     }
 
@@ -402,9 +417,13 @@ impl<'a> Model<'a> {
         }
         let by = self.settled(call);
         let was_delivered = job.deliveries.first().is_some_and(|delivery| delivery.at <= by);
+        // When a read fails, "the job is retried a second later without counting as a delivery".
+        let may_be_unread = self.timeline.during(job.born(), by).any(|fault| {
+            fault.kind == Kind::ReadErrors && fault.affects(job.holders(by)) && fault.overlaps(call.sent, by)
+        });
         let (queue, may_be_in_state) = match call.option("STATE") {
             Some("dead") => (job.dead_from.as_deref().unwrap_or_default(), job.dead_from.is_some()),
-            Some("working" | "retrying") => (job.queue.as_str(), was_delivered),
+            Some("working" | "retrying") => (job.queue.as_str(), was_delivered || may_be_unread),
             _ => (job.queue.as_str(), true),
         };
         let is_found = call.option("FIND").is_none_or(|text| {
@@ -465,6 +484,13 @@ impl<'a> Model<'a> {
         is_keyed && commits.any(|commit| (0..self.families.len()).any(|index| had_key(index, commit)))
     }
 
+    fn is_check_resolved(&self, check: &Tracked<'a>, at: u64) -> bool {
+        let about = check.origins.iter().filter(|entry| entry.origin == Origin::StatusCheck);
+        about
+            .filter_map(|entry| entry.source)
+            .any(|job| self.jobs[job].effective(&["ENQUEUE", "CANCEL"]).any(|call| call.sent <= at))
+    }
+
     /// A descendant is taken back: its source was finished after all, or outlived the hand-off. A status check ends with its
     /// prepared job's commit.
     fn is_withdrawn(&self, job: &Tracked<'a>, at: u64) -> bool {
@@ -481,6 +507,13 @@ impl<'a> Model<'a> {
                 Origin::StatusCheck => {
                     source.gone() <= self.timeline.settled(at.min(self.history.end))
                         || source.effective(&["ENQUEUE"]).any(|call| call.sent <= at)
+                }
+                // A commit cancels the status check, and with it a dead letter that is being made of it.
+                _ if source.may_be_from(Origin::StatusCheck)
+                    && source.gone() >= job.born()
+                    && self.is_check_resolved(source, at.min(source.gone())) =>
+                {
+                    true
                 }
                 _ => is_finished || (at != u64::MAX && source.gone() > self.timeline.settled(at) + SECOND),
             }

@@ -154,16 +154,26 @@ impl<'a> Model<'a> {
         self.jobs.iter_mut().for_each(|job| job.deliveries.sort_by_key(|delivery| delivery.at));
     }
 
-    /// Only the successors of one job share an ID, since THEN derives it from that job's.
+    /// Only the successors of one job share an ID, which derives from that job's: those of THEN, and dead letters or moved jobs
+    /// whose queues differ because "a policy change takes effect on its own side".
     fn check_shared_id(&mut self, jobs: &[usize]) {
+        let (first, second) = (&self.jobs[jobs[0]], &self.jobs[jobs[1]]);
+        let are_split = jobs.iter().all(|index| self.jobs[*index].family == first.family)
+            && first.queue != second.queue
+            && self.timeline.has_fault(
+                first.holders(u64::MAX) | second.holders(u64::MAX),
+                first.born(),
+                second.born(),
+            );
         let predecessor = |index: &usize| {
             let family = self.family(&self.jobs[*index]);
             (family.source == Source::Chain).then(|| family.call().word(1))
         };
-        if jobs.iter().all(|index| predecessor(index).is_some_and(|id| Some(id) == predecessor(&jobs[0]))) {
+        if are_split
+            || jobs.iter().all(|index| predecessor(index).is_some_and(|id| Some(id) == predecessor(&jobs[0])))
+        {
             return jobs.iter().for_each(|index| self.jobs[*index].has_twin = true);
         }
-        let (first, second) = (&self.jobs[jobs[0]], &self.jobs[jobs[1]]);
         let text = format!("{} was the ID of {} before", second.id, first.body);
         self.report("id-reused", second.born(), &second.body, text);
     }

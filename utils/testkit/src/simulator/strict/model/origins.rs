@@ -166,8 +166,12 @@ impl<'a> Model<'a> {
             let entry = entries[index].clone();
             let routes =
                 self.policies.routes(&entry.queue, &self.families[family].attributes, entry.from, entry.to);
+            // A delayed job fans out when it is due.
+            let parents = self.members(family).filter(|job| job.queue == entry.queue && !job.was_queued());
+            let to = parents.map(|job| job.gone()).fold(entry.to, u64::max);
             entries.extend(routes.may.iter().map(|queue| Entry {
                 fanned_out: true,
+                to,
                 queue: (*queue).to_owned(),
                 ..entry.clone()
             }));
@@ -184,7 +188,9 @@ impl<'a> Model<'a> {
 
     /// A job that its node accepted without knowing of a binding is handed off to its own queue, where its successor fans out.
     pub(super) fn has_entered_topic_again(&self, job: &Tracked<'a>, by: u64) -> bool {
-        let routes = self.policies.routes(&job.queue, &job.attributes, self.family(job).sent, job.born());
+        // "`QPURGE`, `QBIND` and `AT` are as exact as the nodes' clocks agree."
+        let routes =
+            self.policies.routes(&job.queue, &job.attributes, self.family(job).sent, job.born() + SKEW);
         let is_successor = |next: &Tracked<'_>| {
             let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
             // With one replica the successor fans out before any node has shown it.

@@ -125,9 +125,12 @@ impl<'a> Policies<'a> {
         };
         let mut values = if in_force().next().is_none() { vec![None] } else { Vec::new() };
         for change in changes.iter().filter(|change| change.call.sent <= to) {
+            // Without `bcast`, "the state applies to this node until that field is next set".
+            let is_local = change.call.name() == "PAUSE" && !change.call.has("bcast");
             let replaces = |later: &&&Change<'_>| {
-                change.settled <= later.call.sent
-                    || (later.call.node == change.call.node && later.call.sent > change.call.sent)
+                (change.settled <= later.call.sent
+                    || (later.call.node == change.call.node && later.call.sent > change.call.sent))
+                    && !(is_local && later.call.word(1) == "DEL")
             };
             if !in_force().any(|later| replaces(&later)) {
                 values.push(change.value);

@@ -60,7 +60,9 @@ impl<'a> Model<'a> {
         let starts = self.timeline.entries.iter().map(|entry| entry.from).filter(|from| *from > job.born());
         for start in starts.chain([job.born()]) {
             let at = self.timeline.quiet_for(self.timeline.repair_time, start).saturating_add(1);
-            if at >= self.history.end || !self.survives(job, at) {
+            // "A power loss revives a holder's unsynced AOF": that is the replica of a job that has ended.
+            let is_revived = job.between(job.born(), at).any(|sample| sample.held == 0);
+            if at >= self.history.end || is_revived || !self.survives(job, at) {
                 continue;
             }
             let holders = job.between(at, at + SECOND).fold(0, |nodes, sample| nodes | sample.held);
@@ -169,10 +171,16 @@ impl<'a> Model<'a> {
             {
                 return false;
             }
-            // A status check that is created during a fault gets the replicas that can be made, as a dead letter does.
+            // A status check that is created during a fault gets the replicas that can be made, as a dead letter does. The
+            // jobs into which such a letter fans out have no more.
             false
                 if self.members(index).filter(|job| self.survives(job, at)).all(|job| {
-                    job.attribute("prepared-job").is_some() && !self.timeline.is_quiet(job.born(), job.born())
+                    let is_bound_letter = job
+                        .origins
+                        .iter()
+                        .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
+                    (job.attribute("prepared-job").is_some() || is_bound_letter)
+                        && !self.timeline.is_quiet(job.born(), job.born())
                 }) =>
             {
                 return false;
