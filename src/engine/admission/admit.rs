@@ -191,6 +191,10 @@ fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
     let retry = job.retry.or(policy.retry).unwrap_or_else(|| default_retry(life));
     let mut terms = match job.replicate.map(NonZeroU16::get).or(policy.replicate) {
         Some(replicate) => Terms { ttl, retry, replicate, replicate_min: replicate },
+        // Its producer cannot know that the queue's jobs are at most once.
+        None if job.retry.is_none() && retry.is_zero() && source.is_none() => {
+            Terms { ttl, retry, replicate: 1, replicate_min: 1 }
+        }
         None => {
             let replicate = store.nodes.default_replicate();
             Terms {

@@ -300,7 +300,11 @@ impl Cluster {
 
     /// How many replicas a job gets if nothing says otherwise.
     pub(in crate::engine) fn default_replicate(&self) -> u16 {
-        self.table.default_replicate(self.unmet_seeds())
+        // A node that is joining has heard of more members than it has met.
+        let is_meeting_more =
+            self.handshakes.iter().any(|handshake| handshake.origin == handshake::Origin::Gossip)
+                && !self.table.is_alone();
+        self.table.default_replicate(self.unmet_seeds().max(is_meeting_more.into()))
     }
 
     /// Recounts what is kept twice, and looks whether links and addresses of handshakes have one owner each.

@@ -91,7 +91,12 @@ impl Delivery {
             if home == me {
                 self.permits_asked(store, me, name, ask, out);
             } else {
-                repeat_pace(store, name, home, out);
+                repeat_pace(
+                    store,
+                    name,
+                    store.nodes.find_member(&home).map_or(NodeSet::EMPTY, NodeSet::only),
+                    out,
+                );
                 let Ask { round, received, used, wanted } = ask;
                 self.say_about(
                     store,
@@ -124,8 +129,12 @@ impl Delivery {
             let Some((name, _)) = store.queues.slot(slot) else { continue };
             let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { continue };
             limiter.reset_backoff();
+            let has_given = limiter.allocator.has_given();
             for given in limiter.allocator.under_way() {
                 self.tell_permits(store, name, given, out);
+            }
+            if has_given || store.coordinator(name) == Some(store.nodes.me()) {
+                repeat_pace(store, name, store.nodes.members(), out);
             }
             store.ready.push(name);
         }
@@ -264,15 +273,14 @@ fn record_pace(store: &mut Store, id: JobId, until: UnixMillis, out: &mut Effect
     );
 }
 
-/// Tells the coordinator what this node knows of the pace, which it lacks after a join or a restart without an AOF.
-fn repeat_pace(store: &mut Store, name: QueueId, home: NodeId, out: &mut Effects) {
+/// Tells nodes what this one knows of the pace, which they lack after a join or a restart without an AOF.
+fn repeat_pace(store: &mut Store, name: QueueId, nodes: NodeSet, out: &mut Effects) {
     if let Some(id) = pace_record_id(store, name)
         && let Some(pace) = store.outcomes.get(&id)
-        && let Some(home) = store.nodes.find_member(&home)
     {
         let pace =
             Message::Outcome { job: id, left: pace.until.since(store.rt.now), extras: pace.extras.clone() };
-        store.send_if_supported(NodeSet::only(home), &pace, out);
+        store.send_if_supported(nodes, &pace, out);
     }
 }
 

@@ -207,8 +207,9 @@ impl Forwards {
             Gathered::Partial(worker, silent) => (worker, silent),
         };
         let Some(mut worker) = worker else { return };
-        let unasked = store.nodes.alive().intersection(store.nodes.those_with(Features::EXTENSIONS));
-        worker.was_silent |= !silent.is_empty() || !peers(store).contains_all(unasked);
+        // A member without a link may be restarting, with the job in its AOF.
+        let able = store.nodes.members().intersection(store.nodes.those_maybe_with(Features::EXTENSIONS));
+        worker.was_silent |= !silent.is_empty() || !peers(store).contains_all(able);
         let legacy = if silent.is_empty() {
             silent
         } else {

@@ -168,11 +168,17 @@ pub(crate) fn withdraw_status_checks(
     replicator: &mut Replicator,
     job: &JobId,
     queue: &[u8],
-    (created, first): (UnixMillis, Millis),
+    (created, first, was_owner): (UnixMillis, Millis, bool),
     out: &mut Effects,
 ) {
     let queue = [queue, CHECK_SUFFIX].concat();
-    let due = last_due(created, first, store.rt.now).0.map_or(0, |question| question.number);
+    let due = last_due(created, first, store.rt.now).0.map(|question| question.number);
+    // A drain can have given the check to other nodes than the job.
+    let elsewhere = due.map(|number| status_check_id(job, &queue, number)).filter(|id| !store.remembers(id));
+    if let Some(check) = elsewhere.filter(|_| was_owner && !store.nodes.is_alone()) {
+        replicator.cancel(store, &[check], out);
+    }
+    let due = due.unwrap_or(0);
     // The clocks of the holders differ, and a check lives a little beyond the next one.
     for number in due.saturating_sub(1)..=due.saturating_add(1) {
         let Some(check) = store.jobs.find(&status_check_id(job, &queue, number)) else { continue };

@@ -3,7 +3,9 @@
 use super::Replicator;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
+use crate::engine::runtime::event::Event;
 use crate::engine::store::Store;
+use crate::engine::store::phase::Phase;
 use crate::types::NodeIndex;
 
 impl Replicator {
@@ -23,7 +25,13 @@ impl Replicator {
                 jobs.into_iter().for_each(|job| self.lack_message(store, sender, job, out))
             }
             Message::YourJobs { jobs } => {
-                jobs.into_iter().for_each(|job| self.import(store, sender, job, out))
+                for job in jobs {
+                    let id = job.id;
+                    self.import(store, sender, job, out);
+                    if store.jobs.find(&id).is_none_or(|index| store.jobs[index].phase == Phase::Ended) {
+                        store.emit(Event::TransferVoid(id));
+                    }
+                }
             }
             Message::Holders { job, nodes } => self.holders_message(store, sender, job, &nodes, out),
             Message::Stored { ends } => self.stored_message(store, sender, ends, out),

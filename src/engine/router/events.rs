@@ -77,14 +77,16 @@ impl Engine {
         match event {
             Event::Lifecycle(event) => self.broadcast(&event, out),
             Event::ParkedJobDue(job) => parked_job_due(&mut self.store, &mut self.replicator, &job, out),
-            Event::PreparedJobResolved { job, queue, created, first } => prepared::withdraw_status_checks(
-                &mut self.store,
-                &mut self.replicator,
-                &job,
-                &queue,
-                (created, first),
-                out,
-            ),
+            Event::PreparedJobResolved { job, queue, created, first, was_owner } => {
+                prepared::withdraw_status_checks(
+                    &mut self.store,
+                    &mut self.replicator,
+                    &job,
+                    &queue,
+                    (created, first, was_owner),
+                    out,
+                )
+            }
             Event::OutcomeRecorded(job) => self.replicator.offer_outcome(&mut self.store, job),
             Event::RecordChanged { job, counts } => ownership::announce(&mut self.store, &job, counts, out),
             Event::BecameReplica(job) => self.replicator.became_replica(&mut self.store, &job),
@@ -92,6 +94,7 @@ impl Engine {
             Event::JobArrived { queue, created, from } => {
                 self.delivery.job_arrived(&mut self.store, queue, created, from)
             }
+            Event::TransferVoid(job) => self.delivery.seek_again(&mut self.store, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }
             | Event::SuspendForKey { .. }

@@ -17,7 +17,7 @@ pub(crate) enum Event {
     /// A prepared job, or one for a topic, was to be queued.
     ParkedJobDue(JobId),
     /// A job that was created then, and prepared for `first`, is committed or has ended.
-    PreparedJobResolved { job: JobId, queue: Box<[u8]>, created: UnixMillis, first: Millis },
+    PreparedJobResolved { job: JobId, queue: Box<[u8]>, created: UnixMillis, first: Millis, was_owner: bool },
     /// This node is leaving, and has recorded the outcome of a job.
     OutcomeRecorded(JobId),
     /// Another node has told of a binding, which jobs of this node may have missed.
@@ -32,6 +32,8 @@ pub(crate) enum Event {
     Acquired(JobId),
     /// A job that was created then has come from the queue of another node.
     JobArrived { queue: QueueId, created: UnixMillis, from: NodeIndex },
+    /// A job that another node has sent for the workers here turns out to be over.
+    TransferVoid(JobId),
     /// A job has come from another node into a queue that is a topic.
     ImportedIntoTopic(JobId),
     /// The job for a key has its replicas.

@@ -1,5 +1,6 @@
 //! Commands that race at different nodes act as if one node had run them in turn.
 
+use disque::internals::Control;
 use disque::types::Millis;
 
 use super::support::{DAY, assert_error, cluster, each, pairs, values};
@@ -153,6 +154,30 @@ fn a_bound_queue_with_retry_0_gets_its_job_at_most_once() {
     net.fetch(1, "FROM again");
     net.run(Millis(5000));
     assert_eq!((net.waiting("once").len(), net.waiting("again").len()), (0, 1));
+}
+
+#[test]
+fn a_queue_with_retry_0_gives_its_jobs_one_replica() {
+    let mut net = cluster(3);
+    net.must(0, "QCONF SET once retry 0");
+    let job = net.add_job(0, "ADDJOB once x 1000");
+    assert_eq!(net.holders(&job), 1);
+    assert_error(&net.say(0, "ADDJOB once x 1000 REPLICATE 2"), "ERR");
+}
+
+#[test]
+fn a_node_that_has_stalled_learns_what_has_ended_before_it_serves_clients() {
+    let mut net = cluster(3);
+    net.add_job(0, "ADDJOB q x 1000");
+    net.freeze(0);
+    net.run(Millis(60_000));
+    let job = net.fetch(1, "FROM q");
+    net.must(1, &format!("ACKJOB {}", job.id));
+    net.control(0, Control::Stalled(Millis(60_000)));
+    assert!(net.nodes[0].engine.is_starting());
+    net.thaw(0);
+    net.run_until(Millis(900), |net| !net.nodes[0].engine.is_starting()).expect("it catches up");
+    assert_eq!(net.say(0, "QLEN q"), ":0");
 }
 
 #[test]

@@ -384,8 +384,11 @@ impl Searches {
             return;
         }
         let derived_id = match &asker.wish {
+            // Its time has passed while it waited for another node, or behind other requests.
             Wish::Add(addition)
-                if addition.deadline <= store.rt.now && search.stage == SearchStage::GivingWay =>
+                if addition.deadline <= store.rt.now
+                    && (search.stage == SearchStage::GivingWay
+                        || known.is_none() && !store.nodes.is_alone()) =>
             {
                 return self.refuse_front(store, key, Refusal::NotReplicated, out);
             }

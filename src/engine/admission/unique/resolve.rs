@@ -206,6 +206,13 @@ impl Searches {
         {
             return self.refuse_front(store, key, why, out);
         }
+        // A schedule with a key of its own has none for the time, so only its record shows that another node was faster.
+        if let Some(Asker { wish: Wish::Add(addition), .. }) = self.by_key[&key].askers.front()
+            && let Some(OnceAdded::ScheduleRan { schedule, time }) = &addition.unique.once_added
+            && store.queues.policies.schedule_done_until(schedule) >= Some(*time)
+        {
+            return drop(self.give_up_front(store, key));
+        }
         let search = self.by_key.get_mut(&key).expect("its caller has it");
         let Some(Asker { wish: Wish::Add(addition), .. }) = search.askers.front_mut() else { return };
         let origin = match (&addition.unique.once_added, search.suspension) {
@@ -307,19 +314,23 @@ impl Searches {
 
     /// The first who waits for a key gets no job.
     pub(super) fn refuse_front(&mut self, store: &mut Store, key: KeyMark, why: Refusal, out: &mut Effects) {
-        let search = &self.by_key[&key];
-        let is_kept = |job: &JobId| search.suspension == Some(Suspension::Dequeued) && !store.is_over(job);
-        if let Some(job) = search.replaced.filter(is_kept) {
-            store.emit(Event::ResumeSuspended(job));
-        }
-        let (client, wish) = self.pop_front(store, key);
-
+        let (client, wish) = self.give_up_front(store, key);
         if let Wish::Add(addition) = wish
             && let Some(origin) = addition.unique.once_added
         {
             store.emit(Event::UniqueJobSettled { origin, result: Err(why) });
         }
         answer_key(client, Reply::Refused(why), out);
+    }
+
+    /// Takes out the first who waits, and resumes the job that was suspended for it.
+    fn give_up_front(&mut self, store: &mut Store, key: KeyMark) -> (Option<ClientId>, Wish) {
+        let search = &self.by_key[&key];
+        let is_kept = |job: &JobId| search.suspension == Some(Suspension::Dequeued) && !store.is_over(job);
+        if let Some(job) = search.replaced.filter(is_kept) {
+            store.emit(Event::ResumeSuspended(job));
+        }
+        self.pop_front(store, key)
     }
 
     /// Takes out the first who waits, whom the caller answers. The search begins anew for the next one.

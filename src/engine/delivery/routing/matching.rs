@@ -15,7 +15,7 @@ use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::demand::{Owed, Say, Stand};
 use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;
-use crate::types::{Millis, NodeId, NodeIndex, NodeSet};
+use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet};
 
 /// How many queues are looked at in one call after the reachable nodes have changed.
 const QUEUE_SLOTS: usize = 256;
@@ -336,6 +336,20 @@ impl Delivery {
             return;
         };
         if traffic.demand.repeats_late(store.rt.now) {
+            traffic.demand.begin_anew();
+            self.balance(store, name, out);
+        }
+    }
+
+    /// The coordinator has counted a job against the demand of this node, and the job was over when it arrived.
+    pub(crate) fn seek_again(&mut self, store: &mut Store, job: &JobId, out: &mut Effects) {
+        let known = store.jobs.find(job).map(|index| &store.jobs[index]).filter(|job| !job.is_dummy());
+        let Some(name) = known.map(|job| job.queue) else {
+            // Its queue is not known any more.
+            self.routing.returned.get_or_insert((NodeSet::EMPTY, 0));
+            return store.rt.work_by(store.rt.now);
+        };
+        if let Some(traffic) = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) {
             traffic.demand.begin_anew();
             self.balance(store, name, out);
         }

@@ -134,7 +134,13 @@ impl Replicator {
                     store.count_end(index, EndReason::Acknowledged);
                     collect::delete_everywhere(store, index, out);
                 }
-                None => store.tell_all(store.nodes.members(), id, Notice::DelJob, out),
+                None if store.nodes.is_alone() => {}
+                None => {
+                    // A replica of it may be on its way here.
+                    let why = store.known_end(&id).unwrap_or(EndReason::Acknowledged);
+                    store.recently_removed.insert_with(id, Some(why), store.rt.now);
+                    store.tell_all(store.nodes.members(), id, Notice::DelJob, out);
+                }
             }
         }
         Reply::Int(count)

@@ -133,11 +133,17 @@ impl Replicator {
         out: &mut Effects,
     ) {
         for told in jobs {
-            let Some(index) = live_job(store, sender, told.job, out) else { continue };
-            if store.is_purged(&store.jobs[index]) {
+            let mut live = live_job(store, sender, told.job, out);
+            if live.take_if(|index| store.is_purged(&store.jobs[*index])).is_some() {
                 cancel::refuse_purged(store, sender, told.job, out);
-                continue;
             }
+            let Some(index) = live else {
+                let Ownership { version, stage, .. } = told.record;
+                if version.owner == store.nodes.me() && stage == Stage::Waiting && store.is_over(&told.job) {
+                    store.emit(Event::TransferVoid(told.job));
+                }
+                continue;
+            };
             let (was_stub, was_owned) = (store.jobs[index].is_stub(), store.jobs[index].is_owned());
             let merged = self.merge_report(store, sender, index, told);
             let job = &store.jobs[index];

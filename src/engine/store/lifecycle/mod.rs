@@ -233,7 +233,8 @@ impl Store {
         let job = &self.jobs[index];
         if let Some(first) = self.jobs.extras(job).number(PREPARED).map(Millis) {
             let queue = self.queues.name(job.queue).into();
-            self.emit(Event::PreparedJobResolved { job: job.id, queue, created: job.ctime.millis(), first });
+            let (created, was_owner) = (job.ctime.millis(), job.is_owned());
+            self.emit(Event::PreparedJobResolved { job: job.id, queue, created, first, was_owner });
         }
     }
 

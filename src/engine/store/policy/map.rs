@@ -177,6 +177,13 @@ impl PolicyMap {
         Some((register.value.as_deref()?, UnixMillis(register.stamp.clock.0 >> 16)))
     }
 
+    /// The times of a schedule up to this one have had their job, or were skipped.
+    pub(crate) fn schedule_done_until(&self, name: &[u8]) -> Option<UnixMillis> {
+        let [_, _, field] = SCHEDULE_FIELDS;
+        let run = std::str::from_utf8(self.schedule(name, field)?.0).ok()?;
+        run.split(' ').next()?.parse().ok().map(UnixMillis)
+    }
+
     /// The stamp of a change that this node makes now: later than all that it has seen.
     pub(super) fn next_stamp(&mut self, now: UnixMillis, node: NodeId) -> Stamp {
         let wall = HybridClock(now.0.min(u64::MAX >> 16) << 16);

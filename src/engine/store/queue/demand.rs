@@ -272,6 +272,9 @@ impl Demand {
         }
         if matches!(say, Some(Say::Seek { .. } | Say::Offer(1..))) {
             self.told_at = now;
+        } else if say.is_some() && !self.is_known() {
+            // The next worker or job does not inherit the backoff.
+            self.repeats = 0;
         }
         let next = if self.asked > 0 || self.offered > 0 {
             Some(self.next_repeat())
@@ -288,9 +291,9 @@ impl Demand {
         self.told_at + ExpBackoff::new(FIRST_PAUSE, LONGEST_PAUSE).delay(self.repeats)
     }
 
-    /// Whether the next repetition is more than a few seconds away.
+    /// Whether the next repetition is further away than the first would be.
     pub(crate) fn repeats_late(&self, now: UnixMillis) -> bool {
-        self.is_known() && self.next_repeat().since(now).0 > 4 * FIRST_PAUSE.0
+        self.is_known() && self.next_repeat().since(now) > FIRST_PAUSE
     }
 
     /// Whether it is time to say again what nothing followed.
