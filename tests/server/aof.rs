@@ -496,7 +496,7 @@ fn a_full_disk_refuses_new_jobs_and_is_waited_for() {
     let port = free_port();
     let arguments = words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes --appendfsync always"));
     let child = Command::new("/bin/sh")
-        .args(["-c", "trap '' XFSZ; ulimit -S -f 200; exec \"$0\" \"$@\"", PROGRAM])
+        .args(["-c", "ulimit -S -f 200; exec \"$0\" \"$@\"", PROGRAM])
         .args(&arguments)
         .current_dir(dir.path())
         .stdin(Stdio::null())

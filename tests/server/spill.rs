@@ -249,7 +249,7 @@ fn the_error_of_a_full_node_names_the_remedy() {
         ("PING", "With appendonly yes", "off"),
         ("CONFIG SET appendonly yes", "With spill-max-bytes above 0", "off"),
         ("CONFIG SET spill-max-bytes 1mb", "have reached spill-max-bytes", "full"),
-        ("CONFIG SET spill-max-bytes 1gb", "Only bodies of 64 bytes", "ok"),
+        ("CONFIG SET spill-max-bytes 1gb", "Most memory holds job records", "ok"),
     ] {
         client.run(change);
         wait_until(remedy, || fill(&mut client).1.contains(remedy));
@@ -262,7 +262,7 @@ fn the_error_of_a_full_node_names_the_remedy() {
 }
 
 #[test]
-fn segments_stay_readable_while_the_file_is_off_or_the_directory_changes() {
+fn segments_stay_readable_while_the_file_is_off_and_keep_dir_from_changing() {
     let (dir, other) = (Scratch::new(), Scratch::new());
     let (server, mut client) = start(dir.path(), "");
     add(&mut client, "q", 0..4000, "");
@@ -270,7 +270,8 @@ fn segments_stay_readable_while_the_file_is_off_or_the_directory_changes() {
     let before = segments(dir.path()).len();
     assert_eq!(take(&mut client, "q", 1000), Vec::from_iter(0..1000));
     assert!(segments(dir.path()).len() >= before, "the old files still refer to them");
-    assert_eq!(client.run(&format!("CONFIG SET dir {}", other.path().display())), Value::ok());
+    let refusal = text(&client.run(&format!("CONFIG SET dir {}", other.path().display())));
+    assert!(refusal.starts_with("ERR Changing directory: jobs have spilled to "), "{refusal}");
     assert_eq!(client.run("CONFIG SET appendonly yes"), Value::ok());
     wait_until("some are deleted", || {
         info(&mut client, "aof_state") == "on" && segments(dir.path()).len() + 5 < before

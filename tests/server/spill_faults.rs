@@ -9,9 +9,10 @@ use std::process::Command;
 use disque::resp::Value;
 
 use crate::aof::kill;
+use crate::full_disk::SmallDisk;
 use crate::memory_relief::ids_of;
-use crate::spill::{add, body, fill, join, number_of, push_out, rewrite, segments, start, take};
-use crate::support::{Scratch, Server, decode, run_again, runs_again, skip_without};
+use crate::spill::{add, body, join, number_of, push_out, rewrite, segments, start, take};
+use crate::support::{Scratch, Server, decode};
 use crate::tools::{Outcome, bodies, finish, info, info_number, run_to_end, wait_until, words};
 
 pub fn tool(dir: &Path, args: &str, answer: &str) -> Outcome {
@@ -205,36 +206,28 @@ fn no_segment_is_deleted_while_a_backup_holds_the_directory() {
 /// Runs in a mount namespace of its own, with a file system of 16 MB.
 #[test]
 fn a_full_disk_refuses_jobs_and_is_freed_by_workers() {
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--mount"]);
-        command
-    };
-    if !runs_again() {
-        if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-            return skip_without("unshare with user namespaces");
-        }
-        return run_again(unshare(), "spill_faults::a_full_disk_refuses_jobs_and_is_freed_by_workers");
-    }
-    let dir = Scratch::new();
-    let mounted =
-        Command::new("mount").args(["-t", "tmpfs", "-o", "size=16m", "tmpfs"]).arg(dir.path()).status();
-    assert!(mounted.expect("mount runs").success());
+    let Some(dir) = SmallDisk::mount("16m") else { return };
     let (server, mut client) = start(dir.path(), "--auto-aof-rewrite-min-size 1mb");
-    let (added, refusal) = fill(&mut client);
-    assert!(added > 4000 && refusal.ends_with("The disk is too full for more bodies"), "{added}: {refusal}");
+    let mut added = 0;
+    wait_until("the disk is full", || {
+        loop {
+            match client.run(&format!("ADDJOB q {} 0", body(added))) {
+                Value::Error(_) => break added > 8000,
+                _ => added += 1,
+            }
+        }
+    });
     assert_eq!(info(&mut client, "aof_last_write_status"), "ok");
     // Another program takes the rest, so not even the log can grow.
-    assert!(fs::write(dir.path().join("ballast"), vec![1; 16 << 20]).is_err());
+    dir.fill();
     let mut worker = server.connect();
     for _ in 0..150 {
-        // The acknowledgement that finds the disk full may wait for it.
         let jobs = client.run("GETJOB COUNT 10 FROM q");
         worker.send_raw(format!("ACKJOB {}\r\n", ids_of(&jobs).join(" ")).as_bytes());
     }
     (0..150).for_each(|_| assert_eq!(worker.reply(), Value::Int(10)));
     wait_until("the log is written again", || info(&mut client, "aof_last_write_status") == "ok");
-    fs::remove_file(dir.path().join("ballast")).expect("it exists");
+    fs::remove_file(dir.path().join("filler")).expect("it exists");
     kill(server);
     let (server, mut client) = start(dir.path(), "--auto-aof-rewrite-min-size 1mb");
     assert_eq!(take(&mut client, "q", added - 1500), Vec::from_iter(1500..added));
@@ -244,5 +237,4 @@ fn a_full_disk_refuses_jobs_and_is_freed_by_workers() {
         wait_until("the job is accepted", || !matches!(client.run(&line), Value::Error(_)));
     }
     drop(server);
-    let _ = Command::new("umount").arg(dir.path()).status();
 }

@@ -1,0 +1,222 @@
+//! Small file systems that fill up, and nodes that recover without an operator.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use disque::resp::Value;
+
+use crate::aof::{self, kill};
+use crate::memory_relief::{ids_of, pipeline};
+use crate::spill::{add, body, segments, take};
+use crate::support::{Connection, Scratch, Server, run_again, runs_again, skip_without};
+use crate::tools::{info, info_number, text, wait_until};
+
+/// A tmpfs in this process's own mount namespace.
+pub struct SmallDisk(Scratch);
+
+impl SmallDisk {
+    /// `None` in the test program, which runs the calling test again in a new namespace.
+    pub fn mount(size: &str) -> Option<SmallDisk> {
+        let unshare = || {
+            let mut command = Command::new("unshare");
+            command.args(["--user", "--map-root-user", "--mount"]);
+            command
+        };
+        if runs_again() {
+            let disk = SmallDisk(Scratch::new());
+            disk.run_mount(&["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"]);
+            return Some(disk);
+        }
+        if unshare().arg("true").status().is_ok_and(|status| status.success()) {
+            run_again(unshare(), std::thread::current().name().expect("a test's thread has its name"));
+        } else {
+            skip_without("unshare with user namespaces");
+        }
+        None
+    }
+
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub fn run_mount(&self, args: &[&str]) {
+        assert!(Command::new("mount").args(args).arg(self.path()).status().expect("mount runs").success());
+    }
+
+    /// Takes all free space, as another program would.
+    pub fn fill(&self) {
+        assert!(fs::write(self.path().join("filler"), vec![1; 16 << 20]).is_err());
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(self.path()).status();
+    }
+}
+
+fn start(disk: &SmallDisk, options: &str) -> (Server, Connection) {
+    let server = aof::start(disk.path(), options);
+    let mut client = server.connect();
+    wait_until("it has loaded its files", || matches!(client.run("QLEN q"), Value::Int(_)));
+    (server, client)
+}
+
+const BOUND: [&str; 3] = ["a", "b", "c"];
+
+/// What a node has confirmed and not delivered.
+#[derive(Default)]
+struct Backlog {
+    next: usize,
+    waiting: BTreeMap<&'static str, Vec<usize>>,
+    delayed: u64,
+}
+
+impl Backlog {
+    /// Adds plain, topic and a few delayed jobs until one is refused.
+    fn fill(&mut self, client: &mut Connection) {
+        let mut is_refused = false;
+        while !is_refused {
+            let numbers = self.next..self.next + 40;
+            self.next = numbers.end;
+            let line = |number: usize| match number {
+                _ if number % 150 == 1 => format!("ADDJOB later {} 0 DELAY 3600", body(number)),
+                _ if number.is_multiple_of(4) => format!("ADDJOB topic {} 0", body(number)),
+                _ => format!("ADDJOB q {} 0", body(number)),
+            };
+            for (number, reply) in numbers.clone().zip(pipeline(client, numbers.map(line))) {
+                if let Value::Error(_) = reply {
+                    assert!(
+                        ["MISCONF", "OOM"].iter().any(|code| text(&reply).starts_with(code)),
+                        "{reply:?}"
+                    );
+                    is_refused = true;
+                } else if number % 150 == 1 {
+                    self.delayed += 1;
+                } else {
+                    let queues = if number.is_multiple_of(4) { &BOUND[..] } else { &["q"] };
+                    queues.iter().for_each(|queue| self.waiting.entry(queue).or_default().push(number));
+                }
+            }
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.waiting.values().map(Vec::len).sum()
+    }
+
+    fn drain(&mut self, client: &mut Connection) {
+        for (queue, numbers) in std::mem::take(&mut self.waiting) {
+            let mut taken = take(client, queue, numbers.len());
+            taken.sort_unstable();
+            assert_eq!(taken, numbers, "{queue}");
+        }
+    }
+}
+
+/// Fills, restarts, drains and restarts, ten times. Each time the disk must take `least` jobs again.
+fn cycle(size: &str, options: &str, least: usize) {
+    let Some(disk) = SmallDisk::mount(size) else { return };
+    let (mut server, mut client) = start(&disk, options);
+    BOUND.iter().for_each(|queue| _ = client.run(&format!("QBIND topic {queue}")));
+    let mut backlog = Backlog::default();
+    for round in 0..10 {
+        wait_until("the disk is full again", || {
+            backlog.fill(&mut client);
+            backlog.len() >= least
+        });
+        assert_eq!(client.run("PING"), Value::status("PONG"), "workers can connect in round {round}");
+        kill(server);
+        (server, client) = start(&disk, options);
+        backlog.drain(&mut client);
+        assert_eq!(info(&mut client, "aof_last_write_status"), "ok", "round {round}");
+        kill(server);
+        (server, client) = start(&disk, options);
+        assert_eq!(info_number(&mut client, "registered_jobs"), backlog.delayed, "round {round}");
+    }
+    assert_eq!(client.run("DEBUG AUDIT"), Value::ok());
+}
+
+#[test]
+fn a_disk_is_filled_and_drained_under_always() {
+    cycle("3m", "--appendfsync always", 600);
+}
+
+#[test]
+fn a_disk_is_filled_and_drained_under_everysec() {
+    cycle("3m", "--appendfsync everysec", 600);
+}
+
+#[test]
+fn a_disk_is_filled_and_drained_without_fsync() {
+    cycle("3m", "--appendfsync no", 600);
+}
+
+#[test]
+fn a_disk_with_segments_is_filled_and_drained_under_always() {
+    cycle("4m", "--appendfsync always --maxmemory 1mb", 1200);
+}
+
+#[test]
+fn a_disk_with_segments_is_filled_and_drained_under_everysec() {
+    cycle("4m", "--appendfsync everysec --maxmemory 1mb", 1200);
+}
+
+#[test]
+fn a_disk_with_segments_is_filled_and_drained_without_fsync() {
+    cycle("4m", "--appendfsync no --maxmemory 1mb", 1200);
+}
+
+#[test]
+fn a_node_starts_on_a_disk_that_another_program_has_filled_and_recovers_when_drained() {
+    let Some(disk) = SmallDisk::mount("4m") else { return };
+    let (server, mut client) = start(&disk, "");
+    add(&mut client, "q", 0..1000, "");
+    disk.fill();
+    kill(server);
+    let (server, mut client) = start(&disk, "");
+    // One of these acknowledgements meets the full disk.
+    assert_eq!(take(&mut client, "q", 500), Vec::from_iter(0..500));
+    // This rewrite fails, and must not stand in the way of the next.
+    client.run("BGREWRITEAOF");
+    assert_eq!(take(&mut client, "q", 500), Vec::from_iter(500..1000));
+    wait_until("jobs are accepted", || !ids_of(&client.run("ADDJOB other job 0")).is_empty());
+    kill(server);
+    let (_server, mut client) = start(&disk, "");
+    assert_eq!(["QLEN q", "QLEN other"].map(|line| client.run(line)), [0, 1].map(Value::Int));
+}
+
+#[test]
+fn segments_with_purged_jobs_are_freed_after_a_restart_on_a_full_disk() {
+    let Some(disk) = SmallDisk::mount("12m") else { return };
+    let (server, mut client) = start(&disk, "--maxmemory 2mb");
+    add(&mut client, "purged", 0..100, "");
+    add(&mut client, "q", 0..3500, "");
+    client.run("QPURGE purged");
+    disk.fill();
+    kill(server);
+    let (_server, mut client) = start(&disk, "--maxmemory 2mb");
+    assert_eq!(take(&mut client, "q", 3500), Vec::from_iter(0..3500));
+    wait_until("the segments are gone", || segments(disk.path()).is_empty());
+    wait_until("jobs are accepted", || !ids_of(&client.run("ADDJOB q job 0")).is_empty());
+}
+
+#[test]
+fn a_limit_on_the_size_of_files_is_survived() {
+    let dir = Scratch::new();
+    let server = aof::start(dir.path(), "");
+    let limited =
+        Command::new("prlimit").args(["--pid", &server.child.id().to_string(), "--fsize=100000"]).status();
+    assert!(limited.expect("prlimit runs").success());
+    let mut client = server.connect();
+    for round in 0..20 {
+        let numbers = round * 20..(round + 1) * 20;
+        for number in numbers.clone() {
+            let line = format!("ADDJOB q {} 0", body(number));
+            wait_until("the job is accepted", || !ids_of(&client.run(&line)).is_empty());
+        }
+        assert_eq!(take(&mut client, "q", 20), Vec::from_iter(numbers));
+    }
+}
