@@ -142,6 +142,18 @@ impl Names {
         others.next()
     }
 
+    /// The names of the log that a base, a log or a segment belongs to.
+    pub(crate) fn of_file(name: &str) -> Option<Names> {
+        let kinds = [".base", ".base.tmp", ".log", ".bodies"];
+        let (prefix, _) = kinds.iter().find_map(|kind| name.strip_suffix(kind))?.rsplit_once('.')?;
+        Some(Names::new(prefix)).filter(|names| names.parse(name).is_some())
+    }
+
+    /// Whether this is one of its bases or logs, or its file of RC1.
+    pub(crate) fn has_records_in(&self, name: &str) -> bool {
+        name == self.prefix || matches!(self.parse(name), Some((_, "base" | "log")))
+    }
+
     /// Number and kind of a file.
     fn parse<'a>(&self, name: &'a str) -> Option<(u64, &'a str)> {
         let (number, kind) = name.strip_prefix(&self.prefix)?.strip_prefix('.')?.split_once('.')?;

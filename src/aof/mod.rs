@@ -38,7 +38,7 @@ pub use rc1::{Flaw, Rc1Error, encode_rc1};
 pub use reader::{Format, Next, ReadError, Reader};
 pub use record::{Acked, JobRecord, MAX_PAYLOAD, Record, RecordError, Standing};
 pub use rewriter::{BASE_SYNC_BYTES, BaseFrames, Finished, Origin, Rewriter};
-pub(crate) use segment::{BodySource, read_body, verify_body};
+pub(crate) use segment::{BodySource, read_body_with_reason, verify_body};
 pub use segment::{NewSegment, SegmentReader, Unmoved, list_segments};
 pub(crate) use segment_header::{
     Emptied, SEGMENT_HEADER_LEN, SegmentFault, emptied, empty_segment, segment_key,

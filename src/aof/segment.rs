@@ -196,23 +196,40 @@ pub(crate) fn verify_body(at: SpilledBody, mut read: Vec<u8>) -> Result<Vec<u8>,
 }
 
 /// Reads `wanted` bytes of a body from its open segment: the head, or all.
-pub(crate) fn read_body<L: FileLayer>(
+fn read_body<L: FileLayer>(
     layer: &mut L,
     file: &L::File,
     at: SpilledBody,
     wanted: usize,
 ) -> Result<Vec<u8>, ReadFailure> {
+    read_body_with_reason(layer, file, at, wanted).map_err(|(failure, _)| failure)
+}
+
+/// The same, with the reason of a failure in words.
+pub(crate) fn read_body_with_reason<L: FileLayer>(
+    layer: &mut L,
+    file: &L::File,
+    at: SpilledBody,
+    wanted: usize,
+) -> Result<Vec<u8>, (ReadFailure, String)> {
+    let unreadable = |reason: &str| (ReadFailure::Unreadable, reason.to_owned());
     let read = |layer: &mut L| {
         let mut bytes = vec![0; SpilledBody::CHECKSUMS + wanted];
         match read_exactly(layer, file, at.offset.into(), &mut bytes) {
-            Ok(true) => verify_body(at, bytes),
-            Ok(false) | Err(_) => Err(ReadFailure::Unreadable),
+            Ok(true) => verify_body(at, bytes).map_err(|failure| (failure, "wrong checksum".to_owned())),
+            Ok(false) => Err(unreadable("the file is cut off")),
+            Err(error) => Err(unreadable(&Failure::new("read", &error).reason)),
         }
     };
     match read(layer) {
-        // The first read may have seen another file, which was then overwritten with the right one.
-        Err(ReadFailure::Corrupt) if matches!(fault_of(layer, file, at), Ok(None)) => read(layer),
-        result => result.map_err(|_| ReadFailure::Unreadable),
+        Err((ReadFailure::Corrupt, _)) => match fault_of(layer, file, at) {
+            // The first read may have seen another file, which was then overwritten with the right one.
+            Ok(None) => read(layer),
+            Ok(Some(SegmentFault::CutOff)) => Err(unreadable("the file is cut off")),
+            Ok(Some(SegmentFault::Foreign)) => Err(unreadable("the file is from another node or backup")),
+            Err(error) => Err(unreadable(&Failure::new("read", &error).reason)),
+        },
+        result => result,
     }
 }
 

@@ -93,6 +93,10 @@ impl Failure {
         let reason = text.split(" (os error").next().unwrap_or_default().to_owned();
         Failure { call, reason, code: error.raw_os_error() }
     }
+
+    pub(crate) fn kind(&self) -> Option<io::ErrorKind> {
+        self.code.map(|code| io::Error::from_raw_os_error(code).kind())
+    }
 }
 
 /// A log that can be written to.

@@ -8,9 +8,9 @@
 //! Segments never change, and a lock keeps the node from deleting any. Those that the copied records refer to are copied last.
 
 use std::collections::BTreeSet;
-use std::fs::{DirBuilder, File, Permissions};
+use std::fs::{File, Permissions};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::files::{self, cut, read, split};
@@ -72,7 +72,7 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     let (dir, name) = split(&path);
     let names = Names::new(&name);
     // Jobs and password hashes are not for other users.
-    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    files::create_dir_durably(to, 0o700)?;
     if !names.all(&OsFiles::new(to)?.list()?).is_empty() || to.join(MANIFEST).exists() {
         say(terminal, &format!("{} has files of {name} already; name an empty directory", shown(to)))?;
         return Ok(INVALID);
@@ -132,9 +132,8 @@ fn segments_of(copy: &Path, dir: &Path, terminal: &mut Terminal<'_>) -> io::Resu
     }
     let Some(report) = files::read_records(copy, terminal)? else { return Ok(Vec::new()) };
     // With the expired ones, in case the clock is earlier when the backup is restored.
-    let numbers = BTreeSet::from_iter(
-        report.jobs.references(UnixMillis(0)).iter().map(|reference| reference.at.segment),
-    );
+    let mut numbers = BTreeSet::new();
+    numbers.extend(report.jobs.references(UnixMillis(0)).map(|reference| reference.at.segment));
     Ok(numbers.into_iter().map(|number| names.segment(number)).filter(|name| listed.contains(name)).collect())
 }
 

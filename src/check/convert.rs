@@ -148,7 +148,7 @@ fn verdict(
 
 pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let (dir, name) = split(output);
-    let mut layer = OsFiles::new(&dir)?;
+    let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
     if output.exists() {
         return say(terminal, &format!("{} exists; choose another name", shown(output))).map(|()| INVALID);
     }
@@ -181,7 +181,7 @@ pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>
         let text = format!("{0} goes on in files of this server; --to-rc1 converts them all", shown(source));
         return say(terminal, &text).map(|()| INVALID);
     }
-    write_base(output, terminal, |terminal, write| convert(source, terminal, write))
+    write_base(source, output, terminal, |terminal, write| convert(source, terminal, write))
 }
 
 /// Writes files in the format of earlier releases, with every body in its record.
@@ -193,7 +193,7 @@ pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
     };
     let (jobs, lost) = (report.jobs.totals(report.now).jobs(), report.segments.lost.len() as u64);
     let mut inliner = Inliner::new(source)?;
-    write_base(output, terminal, |terminal, write| {
+    write_base(source, output, terminal, |terminal, write| {
         // A record whose segment is gone is superseded by a later one, unless the check above has counted it.
         let read = files::records(source, terminal, |record| {
             inliner.inline(record).map_or(Ok(()), |record| write(&record))
@@ -208,6 +208,7 @@ type Outcome = Result<(u64, u64), String>;
 
 /// Makes a base with the records that `fill` writes, and its empty log.
 fn write_base(
+    source: &Path,
     output: &Path,
     terminal: &mut Terminal<'_>,
     fill: impl FnOnce(&mut Terminal<'_>, &mut dyn FnMut(&Record<'_>) -> io::Result<()>) -> io::Result<Outcome>,
@@ -215,7 +216,7 @@ fn write_base(
     let (dir, name) = split(output);
     let names = Names::new(&name);
     let _lock = Lock::take(&dir.join(names.lock())).map_err(io::Error::other)?;
-    let mut layer = OsFiles::new(&dir)?;
+    let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
     if names.chain(&layer.list()?) != Ok(Chain::default()) {
         let text = format!("there are files of {} already; choose another name", shown(output));
         return say(terminal, &text).map(|()| INVALID);

@@ -3,8 +3,9 @@
 //! Repairing cuts off what stands behind the last record, and writes files with damage in the middle anew without
 //! it. A file is replaced by rename when its successor is on the disk.
 
-use std::fs::File;
+use std::fs::{DirBuilder, File};
 use std::io::{self, Read as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -18,7 +19,7 @@ use crate::aof::{
     Damage, Entry, FileHeader, FileKind, FileLayer as _, Format, Framer, HEADER_LEN, LoadError, Loader,
     Names, Next, OwnerRecord, Reader, Record, Step, Summary,
 };
-use crate::disk::{Lock, OsFiles};
+use crate::disk::{Access, Lock, OsFiles};
 use crate::types::{UnixMillis, counted};
 
 pub(super) fn now() -> UnixMillis {
@@ -74,7 +75,7 @@ pub(super) fn read_records(path: &Path, terminal: &mut Terminal<'_>) -> io::Resu
         return read_file(path, terminal).map(Some);
     }
     let (dir, name) = split(path);
-    let Ok(layer) = OsFiles::new(&dir) else { return Ok(None) };
+    let Ok(layer) = OsFiles::new(&dir).map(OsFiles::read_only) else { return Ok(None) };
     let loader = match Loader::new(layer, Names::new(&name)) {
         Ok(loader) if loader.files().is_empty() => return Ok(None),
         Ok(loader) => loader,
@@ -108,7 +109,7 @@ pub(super) fn records(
         return Ok(Some(outcome.map(|_| damages)));
     }
     let (dir, name) = split(path);
-    let Ok(layer) = OsFiles::new(&dir) else { return Ok(None) };
+    let Ok(layer) = OsFiles::new(&dir).map(OsFiles::read_only) else { return Ok(None) };
     let mut loader = match Loader::new(layer, Names::new(&name)) {
         Ok(loader) if loader.files().is_empty() => return Ok(None),
         Ok(loader) => loader,
@@ -139,6 +140,34 @@ const STEP: usize = 16 << 20;
 pub(super) fn split(path: &Path) -> (PathBuf, String) {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     (dir.to_owned(), path.file_name().unwrap_or_default().to_string_lossy().into_owned())
+}
+
+/// The rights of one file or of the log with this name, for files that are made of it.
+pub(super) fn access_of(path: &Path) -> Option<Access> {
+    let (dir, name) = split(path);
+    Access::of_log(&dir, &Names::new(&name))
+}
+
+/// Creates a directory and its missing parents, so that they survive a power loss.
+pub(super) fn create_dir_durably(dir: &Path, mode: u32) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    // The directory itself may have been made a moment ago, by a script.
+    let new = dir.ancestors().take_while(|dir| !dir.exists()).count().max(1);
+    DirBuilder::new().recursive(true).mode(mode).create(&dir)?;
+    for parent in dir.ancestors().skip(1).take(new) {
+        match File::open(parent).and_then(|parent| parent.sync_all()) {
+            // A parent that this user cannot read, or that is on a read-only file system, has no new entry of ours.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::PermissionDenied
+                        | io::ErrorKind::InvalidInput
+                        | io::ErrorKind::ReadOnlyFilesystem
+                ) => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
 }
 
 fn failed(error: String) -> Report {
@@ -312,7 +341,7 @@ pub(super) fn cut(path: &Path, at: u64) -> io::Result<()> {
 /// only by leaving the file alone.
 fn rewrite(path: &Path, (header, major): (FileHeader, u16)) -> io::Result<()> {
     let (dir, name) = split(path);
-    let mut layer = OsFiles::new(&dir)?;
+    let mut layer = OsFiles::new(&dir)?.with_access(access_of(path));
     let beside = format!("{name}.repaired");
     let file = layer.create(&beside)?;
     let mut bytes = Vec::new();

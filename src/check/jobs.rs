@@ -1,9 +1,10 @@
 //! What the records of a log come to: which jobs there are, in which state, in which queue.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashTable};
 
 use super::segments::Reference;
 use crate::aof::{JobRecord, Record, Standing};
@@ -12,12 +13,55 @@ use crate::types::{JobId, SpilledBody, UnixMillis};
 /// The jobs that the records read so far leave.
 #[derive(Debug)]
 pub(super) struct Jobs {
-    known: HashMap<JobId, Known, FixedState>,
+    known: Table,
     queues: HashMap<Vec<u8>, u32, FixedState>,
     names: Vec<Vec<u8>>,
     paused: u64,
     /// The outcomes with spilled bodies, and when they end.
     retained: BTreeMap<JobId, (SpilledBody, UnixMillis)>,
+}
+
+/// Jobs by ID. A hash map of whole rows would need up to three times the memory, which is more than the server needs.
+#[derive(Debug, Default)]
+struct Table {
+    rows: Vec<(JobId, Known)>,
+    index: HashTable<u32>,
+}
+
+fn hash(id: &JobId) -> u64 {
+    FixedState::with_seed(0).hash_one(id)
+}
+
+impl Table {
+    fn get_mut(&mut self, id: &JobId) -> Option<&mut Known> {
+        let row = *self.index.find(hash(id), |row| self.rows[*row as usize].0 == *id)?;
+        Some(&mut self.rows[row as usize].1)
+    }
+
+    fn insert(&mut self, id: JobId, known: Known) {
+        if let Some(earlier) = self.get_mut(&id) {
+            *earlier = known;
+            return;
+        }
+        self.index.insert_unique(hash(&id), self.rows.len() as u32, |row| hash(&self.rows[*row as usize].0));
+        self.rows.push((id, known));
+    }
+
+    fn remove(&mut self, id: &JobId) {
+        let Ok(entry) = self.index.find_entry(hash(id), |row| self.rows[*row as usize].0 == *id) else {
+            return;
+        };
+        let (row, _) = entry.remove();
+        self.rows.swap_remove(row as usize);
+        if let Some((moved, _)) = self.rows.get(row as usize) {
+            let last = self.rows.len() as u32;
+            *self.index.find_mut(hash(moved), |row| *row == last).expect("every row is in the index") = row;
+        }
+    }
+
+    fn values(&self) -> impl Iterator<Item = &Known> {
+        self.rows.iter().map(|(_, known)| known)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +126,7 @@ const NO_QUEUE: u32 = u32::MAX;
 impl Jobs {
     pub(super) fn new() -> Jobs {
         Jobs {
-            known: HashMap::with_hasher(FixedState::with_seed(0)),
+            known: Table::default(),
             queues: HashMap::with_hasher(FixedState::with_seed(0)),
             names: Vec::new(),
             paused: 0,
@@ -109,12 +153,15 @@ impl Jobs {
                     created: UnixMillis(0),
                     expires_at: acked.expires_at,
                 };
-                self.known.entry(acked.id).or_insert(unknown).state = State::Acked;
+                match self.known.get_mut(&acked.id) {
+                    Some(known) => known.state = State::Acked,
+                    None => self.known.insert(acked.id, unknown),
+                }
             }
-            Record::Forgotten { id } => drop(self.known.remove(id)),
+            Record::Forgotten { id } => self.known.remove(id),
             Record::Pause { input, output, .. } => self.paused += u64::from(*input || *output),
             Record::Flushed => {
-                self.known.clear();
+                self.known = Table::default();
                 self.retained.clear();
                 self.paused = 0;
             }
@@ -129,7 +176,7 @@ impl Jobs {
     fn put(&mut self, job: &JobRecord<'_>) {
         let image = &job.image;
         // As the server takes it: done is done, and of RC1's records of a job the first counts.
-        if let Some(known) = self.known.get(&image.id)
+        if let Some(known) = self.known.get_mut(&image.id)
             && (known.state == State::Acked || job.requeue_at == JobRecord::DUE_UNKNOWN)
         {
             return;
@@ -157,15 +204,20 @@ impl Jobs {
     }
 
     /// The spilled bodies that a server may need, in the order of their places. An expired job may still become a dead letter.
-    pub(super) fn references(&self, now: UnixMillis) -> Vec<Reference> {
-        let open = self.known.iter().filter(|(_, job)| job.state != State::Acked);
-        let of_jobs =
-            open.filter_map(|(id, job)| Some(Reference { at: job.spilled?, id: *id, is_retained: false }));
+    pub(super) fn references(&self, now: UnixMillis) -> impl Iterator<Item = Reference> {
         let retained = self.retained.iter().filter(|(_, (_, until))| *until > now);
-        let of_outcomes = retained.map(|(id, (at, _))| Reference { at: *at, id: *id, is_retained: true });
-        let mut all: Vec<Reference> = of_jobs.chain(of_outcomes).collect();
-        all.sort_unstable();
-        all
+        let retained =
+            Vec::from_iter(retained.map(|(id, (at, _))| Reference { at: *at, id: *id, is_retained: true }));
+        // Jobs and outcomes are numbered through, since a sorted list of all references would be ten times as large.
+        let (rows, count) = (&self.known.rows, (self.known.rows.len() + retained.len()) as u32);
+        let reference = move |number: u32| match rows.get(number as usize) {
+            Some((_, job)) if job.state == State::Acked => None,
+            Some((id, job)) => Some(Reference { at: job.spilled?, id: *id, is_retained: false }),
+            None => Some(retained[number as usize - rows.len()]),
+        };
+        let mut order = Vec::from_iter((0..count).filter(|number| reference(*number).is_some()));
+        order.sort_unstable_by_key(|number| reference(*number));
+        order.into_iter().filter_map(reference)
     }
 
     /// Numbers about all jobs.

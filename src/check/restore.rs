@@ -36,7 +36,7 @@ pub(super) fn restore(
             "the backup is of a cluster with this name; choose another one for --separate",
         ));
     }
-    fs::create_dir_all(to)?;
+    super::files::create_dir_durably(to, 0o777)?;
     check_unused(from, to, &backup, &name_file)?;
     let staging = to.join(STAGING);
     // An interrupted restore may have left it.

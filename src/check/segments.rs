@@ -50,16 +50,17 @@ pub(super) fn verify(
     now: UnixMillis,
     terminal: &mut Terminal<'_>,
 ) -> io::Result<Segments> {
-    let (references, mut found) = (jobs.references(now), Segments::default());
-    if references.is_empty() {
+    let (mut all, mut found) = (jobs.references(now).peekable(), Segments::default());
+    if all.peek().is_none() {
         return Ok(found);
     }
     let (dir, name) = split(path);
-    let (mut layer, names, mut reader) = (OsFiles::new(&dir)?, Names::new(&name), SegmentReader::default());
+    let (mut layer, names, mut reader) =
+        (OsFiles::new(&dir)?.read_only(), Names::new(&name), SegmentReader::default());
     let sizes = BTreeMap::from_iter(list_segments(&mut layer, &names)?);
     let mut progress = Progress::new(terminal.progress, sizes.values().sum());
-    for references in references.chunk_by(|a, b| a.at.segment == b.at.segment) {
-        let number = references[0].at.segment;
+    while let Some(number) = all.peek().map(|first| first.at.segment) {
+        let references = Vec::from_iter(std::iter::from_fn(|| all.next_if(|next| next.at.segment == number)));
         let size = sizes.get(&number).copied();
         if size.is_some()
             && let Ok(Some(Emptied::Marked(key))) = emptied(&mut layer, &names.segment(number), number)
@@ -70,7 +71,7 @@ pub(super) fn verify(
         found.count += 1;
         found.bytes += size.unwrap_or(0);
         found.bodies += references.len() as u64;
-        for reference in references {
+        for reference in &references {
             let fault = match size
                 .map(|_| reader.read(&mut layer, &names, reference.at, reference.at.len as usize))
             {
@@ -124,7 +125,11 @@ pub(super) struct Inliner {
 impl Inliner {
     pub(super) fn new(source: &Path) -> io::Result<Inliner> {
         let (dir, name) = split(source);
-        Ok(Inliner { layer: OsFiles::new(&dir)?, names: Names::new(&name), reader: SegmentReader::default() })
+        Ok(Inliner {
+            layer: OsFiles::new(&dir)?.read_only(),
+            names: Names::new(&name),
+            reader: SegmentReader::default(),
+        })
     }
 
     /// The record without a reference; `None` if its body cannot be read.

@@ -103,8 +103,12 @@ impl CommandSpec {
 
     /// Whether it is refused after the append-only file could not be written.
     pub const fn needs_working_aof(&self) -> bool {
-        let takes_in = self.flags.has(Flags::WRITE) && !self.flags.has(Flags::DRAINS);
-        takes_in || self.flags.has(Flags::NEEDS_AOF)
+        self.takes_in() || self.flags.has(Flags::NEEDS_AOF)
+    }
+
+    /// Whether it gives the node more to store.
+    pub(crate) const fn takes_in(&self) -> bool {
+        self.flags.has(Flags::WRITE) && !self.flags.has(Flags::DRAINS)
     }
 }
 

@@ -2,22 +2,48 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::aof::FileLayer;
+use super::Access;
+use crate::aof::{FileLayer, Names};
 
 /// The files of one directory, which is named once: it stays the same when the process goes elsewhere.
 #[derive(Clone, Debug)]
 pub struct OsFiles {
     dir: PathBuf,
+    is_read_only: bool,
+    /// For new files. Without it, they follow the other files of their log.
+    access: Option<Access>,
+}
+
+/// The bytes of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Capacity {
+    pub(crate) total: u64,
+    /// What this process may still fill.
+    pub(crate) free: u64,
 }
 
 impl OsFiles {
     /// The directory with this path; a relative one is resolved now.
     pub fn new(dir: &Path) -> io::Result<OsFiles> {
-        Ok(OsFiles { dir: dir.canonicalize()? })
+        Ok(OsFiles { dir: dir.canonicalize()?, is_read_only: false, access: None })
+    }
+
+    /// Opens files only for reading, which works on a read-only mount too.
+    pub(crate) fn read_only(self) -> OsFiles {
+        OsFiles { is_read_only: true, ..self }
+    }
+
+    /// Gives new files these rights.
+    pub(crate) fn with_access(self, access: Option<Access>) -> OsFiles {
+        OsFiles { access, ..self }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Where a file is.
@@ -29,10 +55,11 @@ impl OsFiles {
         File::open(&self.dir)
     }
 
-    /// How much of the file system this process may still fill.
-    pub(super) fn free_bytes(&self) -> io::Result<u64> {
-        let figures = rustix::fs::statvfs(&self.dir)?;
-        Ok(figures.f_bavail.saturating_mul(figures.f_frsize))
+    /// `None` if the file system does not tell.
+    pub(crate) fn capacity(&self) -> Option<Capacity> {
+        let stats = rustix::fs::statvfs(&self.dir).ok().filter(|stats| stats.f_blocks > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        Some(Capacity { total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })
     }
 }
 
@@ -40,12 +67,21 @@ impl FileLayer for OsFiles {
     type File = Arc<File>;
 
     fn create(&mut self, name: &str) -> io::Result<Arc<File>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true).open(self.path(name)).map(Arc::new)
+        let access = self.access.or_else(|| Access::of_log(&self.dir, &Names::of_file(name)?));
+        let mode = if access.is_some() { 0o600 } else { 0o666 };
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(mode)
+            .open(self.path(name))?;
+        access.into_iter().for_each(|access| access.grant(&file));
+        Ok(Arc::new(file))
     }
 
     fn open(&mut self, name: &str) -> io::Result<Arc<File>> {
-        OpenOptions::new().read(true).write(true).open(self.path(name)).map(Arc::new)
+        OpenOptions::new().read(true).write(!self.is_read_only).open(self.path(name)).map(Arc::new)
     }
 
     fn read(&mut self, file: &Arc<File>, at: u64, room: &mut [u8]) -> io::Result<usize> {

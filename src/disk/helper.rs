@@ -12,6 +12,8 @@ use crate::aof::{FileLayer, LogFile, Origin, Rewriter, SyncTask};
 pub(super) enum Errand {
     /// Make a log and begin the base that goes with it; the loop is told.
     Begin { number: u64, log: Origin, base: Origin, incremental_sync: bool },
+    /// Begin another base for a log that exists.
+    BeginAgain { number: u64, base: Origin },
     /// Whether the records of the next files may refer to segments.
     AllowReferences(bool),
     /// Append frames to the base.
@@ -35,6 +37,11 @@ pub(super) fn run<L: FileLayer>(
                 let begun = begin(&mut rewriter, number, log, base);
                 failed = begun.is_err();
                 shared.tell(begun.map_or_else(Event::Failed, Event::Begun));
+            }
+            Errand::BeginAgain { number, base } => {
+                let failure = rewriter.begin(number, base).err();
+                failed = failure.is_some();
+                failure.into_iter().for_each(|failure| shared.tell(Event::Failed(failure)));
             }
             Errand::AllowReferences(allows) => rewriter.allow_references(allows),
             Errand::Base(bytes) => {

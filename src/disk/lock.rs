@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// Holds the files of a log; given back when it is dropped, or when the process ends, however it ends.
 #[derive(Debug)]
 pub struct Lock {
-    _file: File,
+    file: File,
 }
 
 /// Why the files cannot be held.
@@ -45,10 +45,25 @@ impl Lock {
         let io = |error| LockError::Io(path.to_owned(), error);
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path).map_err(io)?;
         match file.try_lock() {
-            Ok(()) => Ok(Lock { _file: file }),
+            Ok(()) => Ok(Lock { file }),
             Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
             Err(TryLockError::Error(error)) => Err(io(error)),
         }
+    }
+
+    /// Sets disk space aside in the lock file, whose length stays 0. False if the system cannot.
+    pub(crate) fn allocate(&self, bytes: u64) -> bool {
+        #[cfg(target_os = "linux")]
+        let is_allocated =
+            rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes).is_ok();
+        #[cfg(not(target_os = "linux"))]
+        let is_allocated = bytes == 0;
+        is_allocated
+    }
+
+    /// Frees that space, even if an earlier process has set it aside.
+    pub(crate) fn deallocate(&self) {
+        let _ = self.file.set_len(0);
     }
 }
 

@@ -11,8 +11,8 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{OsFiles, Wake};
 use crate::aof::{
-    Failure, FileLayer as _, Names, NewSegment, SEGMENT_HEADER_LEN, Unmoved, empty_segment, read_body,
-    verify_body,
+    Failure, FileLayer as _, Names, NewSegment, SEGMENT_HEADER_LEN, Unmoved, empty_segment,
+    read_body_with_reason, verify_body,
 };
 use crate::types::{PendingBody, ReadFailure, SpilledBody};
 
@@ -178,16 +178,21 @@ fn read_without_waiting(_: &File, _: SpilledBody, _: usize) -> Option<Vec<u8>> {
 
 impl Shared {
     fn run_reads(&self) {
-        let mut files = self.files.clone();
+        let mut files = self.files.clone().read_only();
         while let Some(mut bodies) = self.next_reads() {
             for body in bodies.iter().filter(|body| !body.is_abandoned()) {
-                let file = self.open(&mut files, body.at().segment).map_err(|_| ReadFailure::Unreadable);
-                let result = file.and_then(|file| read_body(&mut files, &file, body.at(), body.wanted()));
-                if result.is_err() {
-                    // The next read must find a file that is put in this one's place.
-                    let _closed = self.open.lock().files.remove(&body.at().segment);
+                let (at, name) = (body.at(), || self.names.segment(body.at().segment));
+                let file = self
+                    .open(&mut files, at.segment)
+                    .map_err(|error| (ReadFailure::Unreadable, Failure::new("open", &error).reason));
+                match file.and_then(|file| read_body_with_reason(&mut files, &file, at, body.wanted())) {
+                    Ok(bytes) => body.complete(Ok(bytes)),
+                    Err((failure, reason)) => {
+                        // The next read must find a file that is put in this one's place.
+                        let _closed = self.open.lock().files.remove(&at.segment);
+                        body.fail(failure, self.files.path(&name()).display().to_string(), reason);
+                    }
                 }
-                body.complete(result);
             }
             self.finished.lock().append(&mut bodies);
             (self.wake)();
@@ -224,8 +229,8 @@ impl Shared {
         while let Ok(order) = orders.recv() {
             let report = match order {
                 Order::Write { segment, reserve } => {
-                    let result = match files.free_bytes() {
-                        Ok(free) if free < segment.size() + reserve => {
+                    let result = match files.capacity().map(|capacity| capacity.free) {
+                        Some(free) if free < segment.size() + reserve => {
                             Err(NotWritten::NoRoom { free, reserve })
                         }
                         _ => segment.write(&mut files, &self.names).map_err(NotWritten::Failed),

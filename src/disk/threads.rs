@@ -265,6 +265,11 @@ where
         self.errand(Errand::Begin { number, log, base, incremental_sync });
     }
 
+    /// Begins another base for the log that was switched to last. Frames may follow at once.
+    pub(crate) fn begin_base_again(&self, number: u64, base: Origin) {
+        self.errand(Errand::BeginAgain { number, base });
+    }
+
     /// Chooses the format of the next rewrite.
     pub(crate) fn allow_references(&self, allows: bool) {
         self.errand(Errand::AllowReferences(allows));

@@ -32,7 +32,6 @@ mod stored;
 mod tests;
 mod view;
 
-#[cfg(not(test))]
 pub use crate::compat::engine::{Control, Effect, Effects, Engine, Input, Outgoing, Refusal, Reply, Request};
 #[doc(hidden)]
 #[cfg(not(test))]
@@ -58,6 +57,8 @@ pub use api::schedule::{
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
 pub(crate) use runtime::effort::Effort;
+#[cfg(not(test))]
+pub(crate) use store::footprint::Footprint;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
 pub use store::restore::Requeueing;

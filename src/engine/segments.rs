@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use super::api::spill::SpillLimits;
 use super::store::Store;
+use super::store::footprint::Footprint;
 use crate::aof::Unmoved;
 use crate::types::{SegmentKey, SpillFacts, SpilledBody, UnixMillis};
 
@@ -68,7 +69,22 @@ impl<'a> Segments<'a> {
 
     /// Whether the segments have reached their limit.
     pub(crate) fn is_full(self) -> bool {
-        self.0.are_segments_full()
+        self.0.is_spill_limit_reached()
+    }
+
+    /// What the jobs take in the append-only file.
+    pub(crate) fn footprint(self) -> Footprint {
+        self.0.footprint()
+    }
+
+    /// The disk space that compaction needs at least.
+    pub(crate) fn compaction_bytes(self) -> u64 {
+        self.0.compaction_bytes()
+    }
+
+    /// Whether most memory holds something else than bodies.
+    pub(crate) fn is_memory_mostly_records(self) -> bool {
+        self.0.is_memory_mostly_records()
     }
 
     /// The size of the spilled bodies that are referred to.
@@ -102,6 +118,14 @@ impl SegmentsMut<'_> {
     /// A segment's file has this size, or is gone. Before loading, the driver tells of all that exist.
     pub fn set_size(self, number: u32, size: Option<u64>) {
         self.0.memory.segments.set_size(number, size);
+        if size.is_none() {
+            self.0.end_suspicion(number);
+        }
+    }
+
+    /// Says whether only the disk's reserve is left, so that no replicas are taken, and how much a compaction may write.
+    pub(crate) fn set_disk_space(self, is_low: bool, compaction_room: u64) {
+        (self.0.is_disk_low, self.0.spiller.compaction_room) = (is_low, Some(compaction_room));
     }
 
     /// Before loading: the jobs that records place in this segment have ended.

@@ -52,6 +52,16 @@ impl ConfigFile {
         // A file that cannot be decoded is not rewritten.
         crate::types::text::decode(&old)?;
         let new = config.rewrite(&old, self.changed);
-        if new == old { Ok(()) } else { durable::update(path, &new) }
+        if new == old {
+            return Ok(());
+        }
+        let has_password =
+            self.changed.contains(Setting::RequirePass) && config.requirepass.bytes().is_some();
+        let has_secret =
+            self.changed.contains(Setting::ClusterSecret) && config.cluster_secret.secrets().next().is_some();
+        if has_password || has_secret {
+            durable::make_private(path);
+        }
+        durable::update(path, &new)
     }
 }

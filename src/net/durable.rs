@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 /// Has `write` fill a file beside `path`, syncs, renames it over `path` and syncs the directory. Returns the new file,
@@ -73,7 +73,21 @@ pub(crate) fn update(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
+/// Before a secret is written to a file: takes it away from others if everybody can read it, and creates it for its owner alone.
+/// A file that only its owner and its group can read was set up for secrets, and stays as it is.
+pub(crate) fn make_private(path: &Path) {
+    let changed = match fs::metadata(path) {
+        Ok(file) if file.mode() & 0o007 == 0 => Ok(()),
+        Ok(file) => fs::set_permissions(path, fs::Permissions::from_mode(file.mode() & 0o700)),
+        // Writing it reports what is wrong.
+        Err(_) => File::options().write(true).create_new(true).mode(0o600).open(path).map(drop).or(Ok(())),
+    };
+    if let Err(error) = changed {
+        tracing::warn!(%error, path = %path.display(), "a file with secrets stays readable for all users");
+    }
+}
+
+pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -105,7 +119,7 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    use std::os::unix::fs::symlink;
 
     use super::*;
 

@@ -215,6 +215,7 @@ fn assemble(
     let listeners = open_listeners(&config, tls.as_ref()).map_err(ServeError::Listen)?;
     let bus_listeners = open_bus_listeners(&config).map_err(ServeError::Listen)?;
     let resolver = setup("cannot look up cluster-seeds", start_resolver(&config, waker, now))?;
+    let has_identity = nodes.is_some();
     let nodes = match nodes {
         Some(nodes) => {
             tracing::info!("Node configuration loaded, I'm {}", nodes.myself().expect("it was checked").id);
@@ -228,8 +229,13 @@ fn assemble(
     };
     let engine = Engine::new(config.engine(), &nodes, Seed(seed), now);
     // Even if nothing has changed: that it cannot be saved is better known now than when something has.
-    let saved = nodes_file.save_loaded(&nodes, now);
-    saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?;
+    match nodes_file.save_loaded(&nodes, now) {
+        // Only a running node can free its disk. The file has all that was loaded, and is written again later.
+        Err(error) if has_identity && durable::is_full(&error) => {
+            tracing::error!(%error, "cannot save the node table")
+        }
+        saved => saved.map_err(|error| ServeError::Nodes(NodesFileError::Io(nodes_path, error)))?,
+    }
     let peers = Peers::start(bus_listeners, resolver, &engine.stored().node_table(), &config, now);
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, waker).map_err(ServeError::Listen)?;

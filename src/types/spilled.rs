@@ -76,17 +76,25 @@ struct Read {
     at: SpilledBody,
     len: usize,
     result: OnceLock<Result<Vec<u8>, ReadFailure>>,
+    /// The file and the system's reason, if the read has failed.
+    explanation: OnceLock<Box<(String, String)>>,
 }
 
 impl PendingBody {
     pub(crate) fn whole(job: JobId, at: SpilledBody) -> PendingBody {
-        PendingBody(Arc::new(Read { job, at, len: at.len as usize, result: OnceLock::new() }))
+        PendingBody(Arc::new(Read {
+            job,
+            at,
+            len: at.len as usize,
+            result: OnceLock::new(),
+            explanation: OnceLock::new(),
+        }))
     }
 
     /// A read of at most [`SpilledBody::HEAD`] bytes.
     pub(crate) fn head(job: JobId, at: SpilledBody) -> PendingBody {
         let len = SpilledBody::HEAD.min(at.len as usize);
-        PendingBody(Arc::new(Read { job, at, len, result: OnceLock::new() }))
+        PendingBody(Arc::new(Read { job, at, len, result: OnceLock::new(), explanation: OnceLock::new() }))
     }
 
     /// The job or outcome whose body it is.
@@ -108,6 +116,17 @@ impl PendingBody {
     pub fn complete(&self, result: Result<Vec<u8>, ReadFailure>) {
         assert!(result.as_ref().map_or(true, |bytes| bytes.len() == self.wanted()));
         let _ = self.0.result.set(result);
+    }
+
+    /// Completes the read with a failure of this file.
+    pub(crate) fn fail(&self, failure: ReadFailure, file: String, reason: String) {
+        let _ = self.0.explanation.set(Box::new((file, reason)));
+        self.complete(Err(failure));
+    }
+
+    /// The file and the reason of a failure.
+    pub(crate) fn explanation(&self) -> Option<(&str, &str)> {
+        self.0.explanation.get().map(|both| (&*both.0, &*both.1))
     }
 
     /// Whether the read has succeeded or failed.

@@ -1,7 +1,10 @@
 //! What the engine wants done.
 
+mod appended;
 mod limit;
 mod spilled;
+
+pub(crate) use appended::Appended;
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -203,40 +206,6 @@ pub struct Effects {
     reply_size: limit::ReplySize,
     /// `None` unless the step needs reads.
     spilled: Option<Box<spilled::SpilledBodies>>,
-}
-
-/// Records for the append-only file, encoded.
-#[derive(Debug, Default)]
-pub(crate) struct Appended {
-    records: Vec<(u8, u32)>,
-    bytes: Vec<u8>,
-    hold: Hold,
-}
-
-impl Appended {
-    pub(crate) fn add(&mut self, record: &Record<'_>, hold: Hold) {
-        let before = self.bytes.len();
-        record.encode(&mut self.bytes);
-        self.records.push((record.kind(), (self.bytes.len() - before) as u32));
-        self.hold(hold);
-    }
-
-    pub(crate) fn add_owner(&mut self, record: &OwnerRecord, hold: Hold) {
-        let before = self.bytes.len();
-        record.encode(&mut self.bytes);
-        self.records.push((OwnerRecord::KIND, (self.bytes.len() - before) as u32));
-        self.hold(hold);
-    }
-
-    pub(crate) fn hold(&mut self, hold: Hold) {
-        self.hold = self.hold.max(hold);
-    }
-
-    fn clear(&mut self) {
-        self.records.clear();
-        self.bytes.clear();
-        self.hold = Hold::No;
-    }
 }
 
 /// A job as it is handed to a client.
@@ -458,14 +427,14 @@ impl Effects {
 
     /// Takes records over; `log` is empty afterwards.
     pub(crate) fn append(&mut self, log: &mut Appended) {
-        let hold = self.appended.hold.max(log.hold);
+        let (hold, weight) = (self.appended.hold.max(log.hold), self.appended.weight.max(log.weight));
         if self.appended.records.is_empty() {
             std::mem::swap(&mut self.appended, log);
         } else {
             self.appended.records.append(&mut log.records);
             self.appended.bytes.append(&mut log.bytes);
         }
-        self.appended.hold = hold;
+        (self.appended.hold, self.appended.weight) = (hold, weight);
         log.clear();
     }
 

@@ -62,6 +62,12 @@ impl SpillLimits {
         })
     }
 
+    /// No body leaves memory, but the segments that exist are compacted.
+    pub(crate) fn only_compaction(maxmemory: u64) -> SpillLimits {
+        let limits = SpillLimits::new(maxmemory.max(1), u64::MAX).expect("neither is 0");
+        SpillLimits { above: u64::MAX, throttle_above: u64::MAX, wait_above: u64::MAX, ..limits }
+    }
+
     /// Every body moves at once. For tests.
     pub fn everything() -> SpillLimits {
         SpillLimits {
@@ -98,6 +104,8 @@ pub(crate) enum Purpose {
     Body { id: JobId, to: NodeId },
     /// An outcome that a leaving node offers to another one.
     Outcome { id: JobId, to: NodeId },
+    /// Whether bodies in a segment with read errors can be read.
+    Probe,
 }
 
 /// Which retained jobs a node is asked for.

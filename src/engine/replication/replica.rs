@@ -245,6 +245,7 @@ pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<Que
     let has_room = level < MemoryLevel::High || (level == MemoryLevel::High && is_letter);
     !store.disk_fails
         && has_room
+        && (!store.is_disk_low || is_letter)
         && !store.nodes.is_leaving()
         && image.expires_at > store.rt.now
         && !(store.policy_by_name(name, &image.queue).pause.input && is_new())

@@ -188,6 +188,7 @@ impl Engine {
         let Engine { store, replicator, .. } = self;
         match input {
             SpillInput::Work => {
+                store.begin_probes(out);
                 let done = store.spill_some();
                 done.corrupt
                     .into_iter()
@@ -201,7 +202,10 @@ impl Engine {
             SpillInput::ReadFailed(body) if body.failure() == Some(ReadFailure::Corrupt) => {
                 replicator.drop_corrupt_body(store, body.job(), body.at(), out);
             }
-            SpillInput::ReadFailed(body) => replicator.request_body(store, body.job(), body.at(), out),
+            SpillInput::ReadFailed(body) => {
+                store.note_unreadable(body.at());
+                replicator.request_body(store, body.job(), body.at(), out);
+            }
             SpillInput::Postpone(job) => store.postpone_unread(job),
             SpillInput::RenewLeases(jobs) => jobs.iter().for_each(|job| store.renew_unsent(job)),
             SpillInput::Resume(fetch) => self.resume(*fetch, out),
@@ -211,7 +215,7 @@ impl Engine {
     /// Goes on with what needed the bodies of a fetch.
     fn resume(&mut self, fetch: Fetch, out: &mut Effects) {
         let Engine { store, replicator, searches, features, .. } = self;
-        let reads = BodyReads::of(fetch.bodies);
+        let reads = BodyReads::of(&fetch.bodies);
         let find = |id: &NodeId| {
             if *id == store.nodes.me() { Some(NodeIndex::MYSELF) } else { store.nodes.find_member(id) }
         };
@@ -232,6 +236,7 @@ impl Engine {
             Purpose::Bulk { asked_by, request } => {
                 features.bulk.resume_bulk(store, replicator, (asked_by, request), &reads, out);
             }
+            Purpose::Probe => store.finish_probes(&fetch.bodies),
             Purpose::Body { id, to } => {
                 let Some(node) = find(&to) else { return };
                 unreadable::send_body(store, id, node, &reads, out);

@@ -57,6 +57,8 @@ pub(crate) struct Memory {
     /// Records, and the bodies that belong to one job.
     jobs: usize,
     shared_bodies: SharedBlocks,
+    /// The lengths of shared bodies, once for each job.
+    shared_lengths: usize,
     /// Where the bodies are that take no memory.
     pub(crate) segments: Segments,
     pub(super) seen_bodies: SeenBodies,
@@ -80,7 +82,10 @@ impl Memory {
         self.jobs += job.heap_bytes();
         match &job.body {
             JobBody::Small(_) => {}
-            JobBody::Shared(bytes) => bodies::retain(&mut self.shared_bodies, bytes),
+            JobBody::Shared(bytes) => {
+                self.shared_lengths += bytes.len();
+                bodies::retain(&mut self.shared_bodies, bytes);
+            }
             JobBody::Spilled(at) => self.segments.retain(*at),
         }
     }
@@ -90,12 +95,21 @@ impl Memory {
         self.jobs -= job.heap_bytes();
         match &job.body {
             JobBody::Small(_) => {}
-            JobBody::Shared(bytes) => self.shared_bodies.release::<Vec<u8>>(bytes),
+            JobBody::Shared(bytes) => {
+                self.shared_lengths -= bytes.len();
+                self.shared_bodies.release::<Vec<u8>>(bytes);
+            }
             JobBody::Spilled(at) => self.segments.release(*at),
         }
     }
 
+    /// Bytes of the bodies in memory, if there are so many jobs. A shared body counts once for each of its jobs.
+    pub(super) fn resident_body_bytes(&self, jobs: usize) -> usize {
+        self.jobs.saturating_sub(jobs * Job::FIXED_BYTES) + self.shared_lengths
+    }
+
     pub(super) fn forget_jobs(&mut self) {
+        self.shared_lengths = 0;
         (self.jobs, self.waiters, self.shared_bodies) = (0, 0, SharedBlocks::default());
         self.seen_bodies.clear();
         self.segments.release_all();

@@ -9,6 +9,7 @@ mod creation_clock;
 pub(crate) mod derived;
 pub(crate) mod details;
 pub(crate) mod failures;
+pub(crate) mod footprint;
 pub(crate) mod heap;
 pub(crate) mod holders;
 pub(crate) mod job;
@@ -91,6 +92,8 @@ pub(crate) struct Store {
     pub(crate) spiller: Spiller,
     /// The append-only file cannot be written at the moment.
     pub(crate) disk_fails: bool,
+    /// The disk has only its reserve left, which is for the jobs that are here already.
+    pub(crate) is_disk_low: bool,
     pub(crate) storing_policies: Storing,
     pub(crate) users: UserRows,
     collection: policy::deletions::Collection,
@@ -126,6 +129,7 @@ impl Store {
             journal: Journal::default(),
             spiller: Spiller::default(),
             disk_fails: false,
+            is_disk_low: false,
             storing_policies: Storing::default(),
             users: UserRows::default(),
             collection: Default::default(),

@@ -70,7 +70,7 @@ impl Condition {
             lacks_seeds: engine.monitoring().lacks_seeds(),
             lacks_nodes: engine.monitoring().lacks_nodes(),
             paused: connections.paused_until().map(|until| until.since(connections.now())),
-            aof_failure: storage.aof_failure().map(str::to_owned),
+            aof_failure: storage.aof_failure().or(storage.lack_of_space()).map(str::to_owned),
             out_of_memory: !storage.is_loading() && engine.memory_level() == MemoryLevel::Critical,
         }
     }

@@ -72,7 +72,7 @@ impl Report {
                     "aof": {
                         "enabled": storage.has_aof(),
                         "bytes": storage.aof_facts(now).details.current_size,
-                        "failure": storage.aof_failure(),
+                        "failure": storage.aof_failure().or(storage.lack_of_space()),
                     },
                     "spill": {
                         "status": spill.state.word(),

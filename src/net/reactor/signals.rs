@@ -4,7 +4,7 @@ use std::io::{self, Read as _};
 
 use mio::net::UnixStream;
 use mio::{Interest, Registry};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::low_level::pipe;
 
 use super::tokens;
@@ -30,6 +30,8 @@ pub(crate) enum Signal {
 impl Signals {
     /// Installs the handlers and watches their sockets.
     pub(crate) fn install(registry: &Registry) -> io::Result<Signals> {
+        // With a handler, a write beyond RLIMIT_FSIZE fails like one to a full disk instead of ending the process.
+        signal_hook::flag::register(SIGXFSZ, std::sync::Arc::default())?;
         let mut receivers = Vec::new();
         for (offset, (number, name)) in SIGNALS.into_iter().enumerate() {
             let (receiver, sender) = std::os::unix::net::UnixStream::pair()?;

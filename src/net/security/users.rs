@@ -61,6 +61,7 @@ impl Security {
     /// ACL SAVE.
     pub(super) fn save_users(&self, config: &Configuration) -> Result<UsersChange, String> {
         let path = aclfile(config)?;
+        durable::make_private(&path);
         durable::update(&path, self.users.file().as_bytes()).map_err(|error| {
             tracing::warn!(%error, path = %path.display(), "the users cannot be saved");
             format!("the users cannot be saved: {}", os_text(&error))

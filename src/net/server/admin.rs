@@ -57,7 +57,7 @@ impl Server {
                 self.peers.reset_stats();
                 self.connections.reply_ok(slot);
             }
-            (b"rewrite", 2) => match self.config_file.rewrite(&self.config) {
+            (b"rewrite", 2) => match self.config_file.rewrite(&self.storage.config_to_keep(&self.config)) {
                 Ok(()) => self.connections.reply_ok(slot),
                 Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
             },
@@ -127,8 +127,11 @@ impl Server {
     /// The changes that the system may refuse.
     fn try_apply(&mut self, parameter: Setting, changed: &Configuration) -> Result<(), SetError> {
         match parameter {
-            Setting::Dir => std::env::set_current_dir(changed.dir.path())
-                .map_err(|error| SetError::ChangingDirectory { reason: os_text(&error) }),
+            Setting::Dir => self
+                .storage
+                .check_new_dir(&self.engine, changed.dir.path())
+                .and_then(|()| std::env::set_current_dir(changed.dir.path()).map_err(|error| os_text(&error)))
+                .map_err(|reason| SetError::ChangingDirectory { reason }),
             Setting::MaxClients => match process::reserve_descriptors(changed.maxclients) {
                 Ok(granted) if granted >= changed.maxclients => Ok(()),
                 Ok(possible) => Err(SetError::TooManyClients { possible }),
@@ -169,6 +172,7 @@ impl Server {
         let Some(all_written) = self.storage.turn_off(&self.engine, &self.config) else { return };
         self.step(Input::Control(Control::Persist(Persistence::Off)));
         self.step(Input::Control(Control::DiskFailing(false)));
+        self.engine.segments_mut().set_disk_space(false, u64::MAX);
         self.connections.end_holding(all_written);
     }
 
@@ -444,7 +448,9 @@ impl Server {
     fn debug_restart(&mut self, slot: u32, delay: Option<&[u8]>, ending: fn(Millis) -> Ending) {
         match delay.map_or(Ok(0), integer) {
             Ok(delay) => match ending(Millis(delay.max(0) as u64)) {
-                Ending::Restart(_) if self.config_file.keep_changes(&self.config).is_err() => {
+                Ending::Restart(_)
+                    if self.config_file.keep_changes(&self.storage.config_to_keep(&self.config)).is_err() =>
+                {
                     self.connections.refuse(slot, CANNOT_RESTART)
                 }
                 ending => self.end(slot, ending),

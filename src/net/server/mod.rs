@@ -301,6 +301,7 @@ impl Server {
             let action = self.connections.evict(slot);
             self.apply(slot, action);
         }
+        self.storage.measure_disk(&mut self.engine, self.reactor.now());
         // The loop does not sleep while one is due.
         if self.storage.next_rewrite().is_some_and(|at| at <= self.reactor.now()) {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());

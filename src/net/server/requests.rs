@@ -165,9 +165,7 @@ impl Server {
     ) -> Result<Option<&'static CommandSpec>, CommandError> {
         let client = self.connections.acting(slot);
         client.set_last_command(Some(spec));
-        if spec.needs_working_aof()
-            && let Some(why) = self.storage.aof_failure()
-        {
+        if let Some(why) = self.storage.refusal_of(spec) {
             return Err(CommandError::AofBroken(why.to_owned()));
         }
         if self.storage.is_loading() && !spec.is_allowed_while_loading() {
@@ -407,7 +405,7 @@ impl Server {
     fn check_again(&mut self, slot: u32, commands: &[QueuedCommand]) -> Result<(), Vec<u8>> {
         let is_restricted = self.security.is_restricted(self.connections.acting(slot));
         for (spec, words) in commands {
-            if let Some(why) = self.storage.aof_failure().filter(|_| spec.needs_working_aof()) {
+            if let Some(why) = self.storage.refusal_of(spec) {
                 return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
             }
             if is_restricted {

@@ -57,6 +57,7 @@ impl Server {
             storage.begin_reads(effects);
         }
         let hold = storage.append(effects);
+        storage.measure_disk_after_records(engine, now);
         let cause = Cause { requester: requester.map(|requester| requester.slot), hold };
         let listing = requester.and_then(|requester| requester.listing);
         let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
@@ -167,7 +168,7 @@ impl Server {
         }
         if self.engine.segments().next_work().is_some_and(|at| at <= now) {
             self.step(Input::Spill(SpillInput::Work));
-            for number in self.storage.write_segments(&self.config, &self.reactor) {
+            for number in self.storage.write_segments(&self.reactor) {
                 self.step(Input::Spill(SpillInput::Written { number, result: None }));
             }
         }

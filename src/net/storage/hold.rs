@@ -11,13 +11,15 @@ use crate::engine;
 pub(crate) struct Hold {
     /// As safe as `appendfsync` says.
     written: Seq,
+    /// The same, unless the disk fails. The records end jobs, so their loss only leads to another delivery.
+    ended: Seq,
     /// On the disk.
     durable: Seq,
 }
 
 impl Hold {
     /// Nothing to wait for.
-    pub(crate) const NONE: Hold = Hold { written: Seq(0), durable: Seq(0) };
+    pub(crate) const NONE: Hold = Hold { written: Seq(0), ended: Seq(0), durable: Seq(0) };
 
     pub(in crate::net) fn is_none(self) -> bool {
         self == Hold::NONE
@@ -26,7 +28,11 @@ impl Hold {
     /// What waits for both.
     #[inline]
     pub(in crate::net) fn and(self, other: Hold) -> Hold {
-        Hold { written: self.written.max(other.written), durable: self.durable.max(other.durable) }
+        Hold {
+            written: self.written.max(other.written),
+            ended: self.ended.max(other.ended),
+            durable: self.durable.max(other.durable),
+        }
     }
 
     /// What the output of a step waits for, if its records end at `position`.
@@ -38,8 +44,14 @@ impl Hold {
             // another delivery. `always` does not allow that.
             engine::Hold::Policy if is_failing && policy != SyncPolicy::Always => Hold::NONE,
             engine::Hold::Policy => Hold { written: position, ..Hold::NONE },
-            engine::Hold::Disk => Hold { written: position, durable: position },
+            engine::Hold::Disk => Hold { written: position, durable: position, ..Hold::NONE },
         }
+    }
+
+    /// The same hold for a step that only ends jobs.
+    #[inline]
+    pub(super) fn of_ends(self) -> Hold {
+        Hold { written: Seq(0), ended: self.written, ..self }
     }
 
     /// Whether it waits for a sync, whatever the policy.
@@ -54,6 +66,7 @@ pub(super) struct Progress {
     pub(super) policy: SyncPolicy,
     pub(super) written: Seq,
     pub(super) durable: Seq,
+    pub(super) is_failing: bool,
 }
 
 impl Progress {
@@ -63,7 +76,8 @@ impl Progress {
             SyncPolicy::Always => self.durable,
             SyncPolicy::EverySecond | SyncPolicy::No => self.written,
         };
-        hold.written <= safe && hold.durable <= self.durable
+        let may_lose_ends = self.is_failing && self.policy != SyncPolicy::Always;
+        hold.written <= safe && (hold.ended <= safe || may_lose_ends) && hold.durable <= self.durable
     }
 }
 
@@ -72,9 +86,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_acknowledgement_that_meets_a_failure_is_released_and_a_new_job_is_not() {
+        for (policy, is_released) in [(SyncPolicy::EverySecond, true), (SyncPolicy::Always, false)] {
+            let hold = Hold::of_step(engine::Hold::Policy, Seq(5), policy, false);
+            let progress = |is_failing| Progress { policy, written: Seq(0), durable: Seq(0), is_failing };
+            assert!(!progress(false).allows(hold.of_ends()));
+            assert_eq!(progress(true).allows(hold.of_ends()), is_released);
+            assert!(!progress(true).allows(hold.of_ends().and(hold)));
+        }
+    }
+
+    #[test]
     fn output_waits_for_the_kernel_or_for_the_disk() {
         let allows = |wanted, policy, is_failing, written, durable| {
-            let progress = Progress { policy, written: Seq(written), durable: Seq(durable) };
+            let progress = Progress { policy, written: Seq(written), durable: Seq(durable), is_failing };
             progress.allows(Hold::of_step(wanted, Seq(5), policy, is_failing))
         };
         let (always, second) = (SyncPolicy::Always, SyncPolicy::EverySecond);

@@ -2,6 +2,7 @@
 //!
 //! * `aof/`: the append-only file (AOF), its loading and its rewrites;
 //! * `hold.rs`: the rule that says when output may leave;
+//! * `reserve.rs`: how much of the disk must stay free;
 //! * `spill/`: segments with the bodies that do not fit into memory;
 //! * `nodes_file.rs`: the node table with policies and users.
 //!
@@ -10,6 +11,7 @@
 mod aof;
 mod hold;
 mod nodes_file;
+mod reserve;
 mod spill;
 
 use crate::config::Configuration;
@@ -43,9 +45,14 @@ impl Storage {
 
     /// When there is work that no thread will report.
     pub(in crate::net) fn next_deadline(&self, engine: &Engine) -> Option<UnixMillis> {
-        [self.next_rewrite(), self.nodes_file.next_work(), self.next_spill_deadline(engine)]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.next_rewrite(),
+            self.next_measurement(),
+            self.nodes_file.next_work(),
+            self.next_spill_deadline(engine),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }

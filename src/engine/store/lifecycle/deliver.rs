@@ -22,6 +22,8 @@ const SILENT_LEASE: Millis = Millis(1000);
 const UNREAD_PAUSE: Millis = Millis(1000);
 /// How many at-most-once jobs one fetch sets aside while the disk fails.
 const MOST_SUSPENDED_AT_ONCE: usize = 1000;
+/// How many jobs it passes over in all: more than a segment holds.
+const MOST_SKIPPED_AT_ONCE: usize = 10_000;
 
 impl Store {
     /// Adds the next job of a queue that exists to the rows of a worker's reply. False if none may go. Without a `lease` the
@@ -42,13 +44,13 @@ impl Store {
 
     /// The same for a job that waits, whatever its place in its queue. False if it must stay here for now.
     pub(crate) fn take_out_of_turn(&mut self, job: JobIndex) -> bool {
-        self.take_out_of_queue(job) && !self.suspend_if_unrecordable(job)
+        self.take_out_of_queue(job) && !self.suspend_if_unrecordable(job) && !self.postpone_if_suspect(job)
     }
 
     /// Takes the next job out of its queue.
     #[inline]
     fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
-        if self.disk_fails || self.queues.sweep.is_some() {
+        if self.disk_fails || self.queues.sweep.is_some() || self.has_suspect_segments() {
             self.claim_with_checks(name, taker)
         } else {
             self.claim_any(name, taker)
@@ -59,13 +61,29 @@ impl Store {
     #[inline(never)]
     fn claim_with_checks(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         self.update_policy_now(name);
-        for _ in 0..MOST_SUSPENDED_AT_ONCE {
+        let mut suspended = 0;
+        for _ in 0..MOST_SKIPPED_AT_ONCE {
             let job = self.claim_any(name, taker)?;
-            if !self.suspend_if_unrecordable(job) {
+            if self.suspend_if_unrecordable(job) {
+                suspended += 1;
+                if suspended == MOST_SUSPENDED_AT_ONCE {
+                    break;
+                }
+            } else if !self.postpone_if_suspect(job) {
                 return Some(job);
             }
         }
         None
+    }
+
+    /// A job that has left its queue waits while its body may be unreadable.
+    fn postpone_if_suspect(&mut self, index: JobIndex) -> bool {
+        let waits = self.needs_probe(index);
+        if waits {
+            self.set_state(index, Phase::Standby);
+            self.hold_back_unread(index);
+        }
+        waits
     }
 
     /// An at-most-once job that has left its queue waits while the disk fails: a restart would not know of its delivery.
@@ -155,10 +173,14 @@ impl Store {
     /// of its queue it would hold up all others.
     pub(crate) fn postpone_unread(&mut self, handed: &HandedJob) {
         if let Some(index) = self.undo_delivery(handed) {
-            self.set_due(index, Due::HeldBack(UNREAD_PAUSE));
-            self.mark_changed(index, Change::Standing);
-            self.announce(index, Counts::NONE);
+            self.hold_back_unread(index);
         }
+    }
+
+    fn hold_back_unread(&mut self, index: JobIndex) {
+        self.set_due(index, Due::HeldBack(UNREAD_PAUSE));
+        self.mark_changed(index, Change::Standing);
+        self.announce(index, Counts::NONE);
     }
 
     /// A job did not reach the worker that it was handed to: it goes back to its place in its queue, and the delivery does

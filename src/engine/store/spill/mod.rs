@@ -7,6 +7,7 @@ mod collect;
 mod owner;
 pub(crate) mod reads;
 pub(crate) mod segments;
+mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::types::{Extras, JobId, Millis, ReadFailure, SpilledBody, UnixMillis};
 use collect::{Arrivals, Collector, Search};
 use owner::Owner;
+use suspects::Suspects;
 
 /// How many segments are written at a time.
 const MOST_UNDER_WAY: usize = 2;
@@ -27,6 +29,7 @@ const ASSIGNED_AT_ONCE: usize = 1024;
 const RETRY_PAUSE: Millis = Millis(1000);
 /// The least time between two compactions, each of which visits all jobs.
 const COMPACTION_PAUSE: Millis = Millis(5000);
+const COMPACTION_PAUSE_ON_LOW_DISK: Millis = Millis(250);
 
 /// A segment that is being written, or whose bodies are being assigned.
 #[derive(Debug)]
@@ -49,7 +52,12 @@ pub(crate) struct Spiller {
     under_way: Vec<UnderWay>,
     /// After a failure, until the next success: when to try again.
     retry_at: Option<UnixMillis>,
-    next_compaction: UnixMillis,
+    /// The last segment was given up because it would have exceeded the limit for all segments.
+    has_hit_limit: bool,
+    last_compaction: UnixMillis,
+    /// How much one compaction may write before it frees anything. `None`: any amount.
+    pub(crate) compaction_room: Option<u64>,
+    suspects: Suspects,
     /// The driver has many reads to do, so background work should add none.
     pub(crate) are_reads_behind: bool,
     /// Dead letters and moved jobs that were sent with spilled bodies, and the jobs that they replace.
@@ -105,6 +113,21 @@ impl Store {
         self.spiller.limits.is_some_and(|limits| size.saturating_add(limits.segment_bytes) > limits.max_bytes)
     }
 
+    /// Whether the limit for all segments keeps bodies in memory. A long body can hit it before the segments are full.
+    pub(crate) fn is_spill_limit_reached(&self) -> bool {
+        let Spiller { limits, has_hit_limit, .. } = &self.spiller;
+        self.are_segments_full()
+            || (*has_hit_limit && limits.is_some_and(|limits| self.wants_to_spill(&limits)))
+    }
+
+    /// The most that a compaction writes for one segment; 0 without segments.
+    pub(crate) fn compaction_bytes(&self) -> u64 {
+        self.spiller
+            .limits
+            .filter(|_| self.memory.segments.len() > 0)
+            .map_or(0, |limits| limits.segment_bytes)
+    }
+
     /// Whether bodies come faster than the disk takes them, and memory runs short for that reason.
     pub(crate) fn is_spilling_behind(&self) -> bool {
         let Spiller { limits: Some(limits), arrivals, retry_at: None, under_way, .. } = &self.spiller else {
@@ -135,14 +158,15 @@ impl Store {
         } else if spiller.compacting.is_searching() {
             Some(UnixMillis(0))
         } else {
-            (totals.dead > totals.live.max(limits.trigger_bytes)).then_some(spiller.next_compaction)
+            let pause = if self.is_disk_low { COMPACTION_PAUSE_ON_LOW_DISK } else { COMPACTION_PAUSE };
+            (totals.dead > totals.live.max(limits.trigger_bytes)).then_some(spiller.last_compaction + pause)
         }
     }
 
     /// When [`Store::spill_some`] has something to do.
     pub(crate) fn next_spill_work(&self) -> Option<UnixMillis> {
         let spiller = &self.spiller;
-        if spiller.under_way.iter().any(|new| new.unmoved.is_some()) {
+        if spiller.under_way.iter().any(|new| new.unmoved.is_some()) || spiller.suspects.has_probes() {
             return Some(UnixMillis(0));
         }
         let limits = spiller.limits.as_ref().filter(|_| spiller.under_way.len() < MOST_UNDER_WAY)?;
@@ -172,9 +196,11 @@ impl Store {
         let mut spiller = std::mem::take(&mut self.spiller);
         let (collector, arrivals) = if compacts {
             if !spiller.compacting.is_searching() {
-                spiller.compacting.begin(self.memory.segments.sparse());
+                spiller
+                    .compacting
+                    .begin(self.memory.segments.sparse(spiller.compaction_room.unwrap_or(u64::MAX)));
             }
-            spiller.next_compaction = self.rt.now + COMPACTION_PAUSE;
+            spiller.last_compaction = self.rt.now;
             (&mut spiller.compacting, None)
         } else {
             let begins = !spiller.spilling.is_searching() || spiller.arrivals.is_none();
@@ -199,6 +225,7 @@ impl Store {
         if !compacts && self.memory.segments.totals().size > limits.max_bytes {
             // Its last body is too long for what is left.
             self.segment_was_written(self.rt.now, segment.number(), None);
+            self.spiller.has_hit_limit = true;
             return None;
         }
         Some(segment)
@@ -210,6 +237,7 @@ impl Store {
         let Some(at) = under_way.iter().position(|new| new.segment.number() == number) else { return };
         let is_compaction = under_way[at].segment.is_compaction();
         if !is_compaction {
+            self.spiller.has_hit_limit = false;
             self.spiller.retry_at = result.is_none().then(|| self.rt.now.max(now) + RETRY_PAUSE);
         }
         if let Some(unmoved) = result {

@@ -20,9 +20,9 @@ pub(crate) struct BodyReads {
 }
 
 impl BodyReads {
-    pub(crate) fn of(fetched: Vec<PendingBody>) -> BodyReads {
+    pub(crate) fn of(fetched: &[PendingBody]) -> BodyReads {
         BodyReads {
-            fetched: fetched.into_iter().map(|read| (read.at(), read)).collect(),
+            fetched: fetched.iter().map(|read| (read.at(), read.clone())).collect(),
             ..BodyReads::default()
         }
     }

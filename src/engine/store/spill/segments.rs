@@ -178,10 +178,19 @@ impl Segments {
         self.rows.iter().filter(|(_, segment)| segment.size.is_none()).map(|(number, _)| *number)
     }
 
-    /// The segments of which less than half is referred to.
-    pub(super) fn sparse(&self) -> BTreeSet<u32> {
-        let is_sparse = |segment: &Segment| matches!(segment.live_and_dead(), (live, dead) if dead > live);
-        self.rows.iter().filter(|(_, segment)| is_sparse(segment)).map(|(number, _)| *number).collect()
+    /// The segments of which less than half is referred to, the emptiest first, as long as their bodies fit into `room`. One
+    /// is always taken.
+    pub(super) fn sparse(&self, room: u64) -> BTreeSet<u32> {
+        let rows = self.rows.iter().map(|(number, segment)| (segment.live_and_dead(), *number));
+        let mut sparse: Vec<_> = rows.filter(|((live, dead), _)| dead > live).collect();
+        sparse.sort_unstable();
+        let mut taken = 0;
+        let fits = |((live, _), _): &((u64, u64), u32)| {
+            let is_first = taken == 0;
+            taken += live;
+            is_first || taken <= room
+        };
+        sparse.into_iter().take_while(fits).map(|(_, number)| number).collect()
     }
 
     /// Recounts the references; `all` are all that there are.

@@ -1,10 +1,11 @@
 //! Turning the file on and off, writing it anew at once, and the end of the server.
 
 use std::collections::VecDeque;
+use std::path::Path;
 
 use super::{AofError, Load, OpenFile, lock, origin, place, policy};
 use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Names, Origin, Rewriter};
-use crate::config::Configuration;
+use crate::config::{Configuration, Setting};
 use crate::disk::OsFiles;
 use crate::engine::internal::Engine;
 use crate::engine::{Persistence, Walk};
@@ -37,6 +38,35 @@ impl Storage {
         config: &Configuration,
     ) -> Result<(OsFiles, Names), AofError> {
         self.spill.fixed_place(engine).map_or_else(|| place(config), Ok)
+    }
+
+    /// CONFIG SET dir: why it is refused, if it is. Files do not move, and jobs need their segments where they are.
+    pub(in crate::net) fn check_new_dir(&self, engine: &Engine, dir: &Path) -> Result<(), String> {
+        let is_other = |files: &OsFiles| dir.canonicalize().is_ok_and(|dir| dir != files.dir());
+        if let Some((files, _)) = self.spill.fixed_place(engine).filter(|(files, _)| is_other(files)) {
+            return Err(format!(
+                "jobs have spilled to {}; stop the node and move its files instead",
+                files.dir().display()
+            ));
+        }
+        if let Some(files) =
+            self.aof.file.as_ref().map(|file| file.space.files()).filter(|files| is_other(files))
+        {
+            tracing::warn!(dir = %files.dir().display(), "the append-only file stays in its directory");
+        }
+        Ok(())
+    }
+
+    /// The configuration for the next start, whose `dir` is where the AOF is.
+    pub(in crate::net) fn config_to_keep(&self, config: &Configuration) -> Configuration {
+        let mut kept = config.clone();
+        if let Some(dir) =
+            self.aof.file.as_ref().filter(|file| !file.once).map(|file| file.space.files().dir())
+            && config.path_of(Path::new(".")).canonicalize().ok().as_deref() != Some(dir)
+        {
+            let _ = kept.set(Setting::Dir.name().as_bytes(), dir.as_os_str().as_encoded_bytes());
+        }
+        kept
     }
 
     /// CONFIG SET appendonly yes, and BGREWRITEAOF while it is off: makes a file, and writes all that is known to it in

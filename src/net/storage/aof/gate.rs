@@ -56,7 +56,12 @@ impl OpenFile {
     }
 
     fn progress(&self) -> Progress {
-        Progress { policy: self.policy, written: self.disk.written(), durable: self.disk.durable() }
+        Progress {
+            policy: self.policy,
+            written: self.disk.written(),
+            durable: self.disk.durable(),
+            is_failing: self.failure.is_some(),
+        }
     }
 }
 
@@ -73,7 +78,7 @@ impl Storage {
         if hold.needs_sync() {
             file.sync_wanted = position;
         }
-        hold
+        if effects.only_ends_jobs() { hold.of_ends() } else { hold }
     }
 
     /// Hands the records of this iteration to the writer.

@@ -1,7 +1,7 @@
 //! The append-only file as the loop sees it: records to append, replies that wait for them, and its state.
 //!
 //! Nothing here waits for the disk but turning the file on and off (BGREWRITEAOF without a file does both), DEBUG LOADAOF,
-//! and the end of the server.
+//! and the end of the server. `space.rs` asks the file system for its free space, which a local one knows without the disk.
 
 mod control;
 mod gate;
@@ -9,6 +9,7 @@ mod load;
 mod references;
 mod rewrite;
 mod segments;
+mod space;
 mod unloaded;
 
 use std::collections::VecDeque;
@@ -27,6 +28,7 @@ use crate::aof::{
     Chain, Failure, FileHeader, FileLayer as _, HEADER_LEN, Journal, LoadError, Names, Origin, Ready,
     Rewriter, Seq, SyncPolicy,
 };
+use crate::command::internal::CommandSpec;
 use crate::config::{Configuration, Fsync};
 use crate::disk::{Disk, Lock, LockError, OsFiles, Wake};
 use crate::engine::internal::Engine;
@@ -34,6 +36,7 @@ use crate::net::process::os_text;
 use crate::types::{NodeId, UnixMillis};
 use gate::HeldMessage;
 use rewrite::Rewrites;
+use space::Space;
 
 pub(in crate::net) use control::Purpose;
 pub(crate) use load::Load;
@@ -80,7 +83,8 @@ pub(in crate::net) struct OpenFile {
     /// What was wrong with them when they were loaded.
     load_damages: u64,
     load_cut_bytes: u64,
-    _lock: Lock,
+    space: Space,
+    lock: Lock,
 }
 
 /// Why the file cannot be used.
@@ -166,6 +170,7 @@ impl OpenFile {
         let mut header = [0; HEADER_LEN];
         log.file.read_exact_at(&mut header, 0).map_err(AofError::Io)?;
         let allows_references = FileHeader::allows_references(&header);
+        let space = Space::new(files.clone());
         let disk = Disk::start(files, log, rewriter, policy, wake(waker)).map_err(AofError::Io)?;
         Ok(OpenFile {
             disk,
@@ -183,7 +188,8 @@ impl OpenFile {
             earlier_bytes: total.saturating_sub(size),
             load_damages: ready.summary.damage_count,
             load_cut_bytes,
-            _lock: lock,
+            space,
+            lock,
         })
     }
 
@@ -300,10 +306,19 @@ impl Storage {
         self.aof.file.as_ref().map_or_else(AofFacts::default, |file| file.facts(now))
     }
 
-    /// Why new jobs are refused, if they are.
+    /// Why the AOF cannot be written, if it cannot.
     #[inline]
     pub(in crate::net) fn aof_failure(&self) -> Option<&str> {
         Some(&self.aof.file.as_ref()?.failure.as_ref()?.reason)
+    }
+
+    /// Why a command gets `MISCONF`, if it does. Workers must be able to connect to a disk that is only low, so PING passes then.
+    #[inline]
+    pub(in crate::net) fn refusal_of(&self, spec: &CommandSpec) -> Option<&str> {
+        if !spec.needs_working_aof() {
+            return None;
+        }
+        self.aof_failure().or_else(|| self.lack_of_space().filter(|_| spec.takes_in()))
     }
 
     /// When a rewrite is to be considered again.

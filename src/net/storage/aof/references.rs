@@ -27,13 +27,10 @@ impl OpenFile {
         !self.awaits_base && !self.keeps_segments
     }
 
-    pub(in crate::net::storage) fn is_out_of_space(&self) -> bool {
-        let kind = self
-            .failure
-            .as_ref()
-            .and_then(|failure| failure.code)
-            .map(|code| std::io::Error::from_raw_os_error(code).kind());
-        matches!(kind, Some(std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded))
+    /// Whether segments whose jobs have ended must be emptied, because their deletion waits for space that is not there. Loading
+    /// drops the jobs of an emptied segment, so that needs no record.
+    pub(in crate::net::storage) fn must_empty_segments(&self) -> bool {
+        !self.awaits_base && (self.is_out_of_space() || (self.keeps_segments && self.is_low_on_space()))
     }
 
     /// The position behind all records so far.

@@ -66,6 +66,8 @@ pub(crate) struct Rewrite {
     /// Nothing before the log is there to be switched to, and nothing when the walk is over.
     walk: Option<(Walk, BaseFrames)>,
     bytes: Vec<u8>,
+    /// How much of the base the helper has got.
+    handed_over: u64,
     next_slice: Instant,
 }
 
@@ -89,6 +91,16 @@ impl Rewrites {
     /// One is wanted, as soon as possible.
     pub(super) fn ask(&mut self) {
         self.asked = true;
+    }
+
+    /// The next one need not wait for the pause after a failure.
+    pub(super) fn end_pause(&mut self) {
+        self.not_before = UnixMillis(0);
+    }
+
+    /// The size of the unfinished base, with what is not written yet.
+    pub(super) fn handed_over(&self) -> u64 {
+        self.running.as_ref().map_or(0, |running| running.handed_over)
     }
 
     pub(super) fn is_asked(&self) -> bool {
@@ -185,32 +197,40 @@ impl OpenFile {
         if !rewrites.asked || now < rewrites.not_before {
             return;
         }
-        if self.disk.is_switching() {
+        // The switch that a failed rewrite has left waits for the old log. If that cannot be written, only a base ends it.
+        let reuses_log = self.disk.is_switching();
+        if reuses_log && self.failure.is_none() {
             rewrites.not_before = now + SWITCH_PAUSE;
             return;
         }
         let (Ok(log), Ok(base)) = (origin(node, now), origin(node, now)) else {
             return rewrites.failed(now);
         };
-        let number = rewrites.next_number;
+        let number = rewrites.next_number - u64::from(reuses_log);
         rewrites.asked = false;
+        self.space.corrected(engine.segments().footprint().base, false);
         // Without segments the files return to the format that earlier releases read.
         let allows_references = engine.segments().exist();
         self.allows_references &= allows_references;
         self.disk.allow_references(allows_references);
         rewrites.running = Some(Rewrite {
-            allows_references,
+            allows_references: if reuses_log { self.allows_references } else { allows_references },
             log_salt: log.salt,
             base_salt: base.salt,
             began: now,
             size_before: size,
             live_before: live,
-            walk: None,
+            walk: reuses_log.then(|| (Walk::Start, BaseFrames::new(base.salt))),
             bytes: Vec::new(),
+            handed_over: 0,
             next_slice: Instant::now(),
         });
         let incremental = config.aof_rewrite_incremental_fsync && !config.no_appendfsync_on_rewrite;
-        self.disk.begin_rewrite(number, log, base, incremental);
+        if reuses_log {
+            self.disk.begin_base_again(number, base);
+        } else {
+            self.disk.begin_rewrite(number, log, base, incremental);
+        }
         tracing::debug!(number, "rewriting the append-only file");
     }
 
@@ -231,6 +251,7 @@ impl OpenFile {
         let Some(running) = self.rewrites.running.take() else { return };
         let took = now.since(running.began);
         self.earlier_bytes = size;
+        self.space.note_rewrite(size);
         (self.awaits_base, self.keeps_segments) = (false, false);
         let rewrites = &mut self.rewrites;
         rewrites.base_size = size + self.journal.log_size();
@@ -249,7 +270,8 @@ impl OpenFile {
     fn rewrite_failed(&mut self, failure: &Failure, now: UnixMillis) {
         tracing::error!(call = failure.call, reason = failure.reason, "Background AOF rewrite failed");
         self.rewrites.failed(now);
-        if !self.has_all_releases() || self.failure.is_some() {
+        // Without space, `space.rs` asks when a base fits.
+        if !self.has_all_releases() || (self.failure.is_some() && !self.is_out_of_space()) {
             self.rewrites.ask();
         }
     }
@@ -298,7 +320,7 @@ impl Storage {
             return Err(b"ERR Background append only file rewriting already in progress");
         }
         file.rewrites.ask();
-        file.rewrites.not_before = UnixMillis(0);
+        file.rewrites.end_pause();
         self.consider_rewrite(engine, config, now);
         Ok(())
     }
@@ -316,12 +338,14 @@ impl Storage {
             let bytes = &mut running.bytes;
             walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, bytes));
             if bytes.len() >= PIECE {
+                running.handed_over += bytes.len() as u64;
                 file.disk.write_base(std::mem::take(bytes));
             }
         }
         running.next_slice = begin + begin.elapsed() * (SHARE + 1);
         if walk == Walk::Done {
             frames.end(&mut running.bytes);
+            running.handed_over += running.bytes.len() as u64;
             file.disk.write_base(std::mem::take(&mut running.bytes));
             file.disk.finish_rewrite();
         } else {

@@ -53,13 +53,15 @@ impl Spill {
     /// The append-only file is about to be loaded or written here. Tells the engine of the segments that it does not know.
     pub(in crate::net) fn open(
         &mut self,
-        (mut files, names): (OsFiles, Names),
+        (files, names): (OsFiles, Names),
         engine: &mut Engine,
         waker: &Arc<Waker>,
     ) -> Result<(), AofError> {
         if !engine.segments().exist() {
             self.disk = None;
-            for (number, size) in list_segments(&mut files, &names).map_err(AofError::Io)? {
+            for (number, size) in
+                list_segments(&mut files.clone().read_only(), &names).map_err(AofError::Io)?
+            {
                 engine.segments_mut().set_size(number, Some(size));
             }
         }
@@ -172,6 +174,9 @@ impl Storage {
         let remedy = match self.spill_state(engine, config) {
             SpillState::Off if !config.appendonly => "With appendonly yes, bodies spill to disk instead",
             SpillState::Off => "With spill-max-bytes above 0, bodies spill to disk instead",
+            SpillState::Ok if engine.segments().is_memory_mostly_records() => {
+                "Most memory holds job records, options or results, which do not spill to disk; raise maxmemory"
+            }
             SpillState::Ok => "Only bodies of 64 bytes or more spill to disk",
             SpillState::Full => "The bodies on disk have reached spill-max-bytes",
             SpillState::DiskFull => "The disk is too full for more bodies",

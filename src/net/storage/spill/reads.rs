@@ -98,7 +98,8 @@ impl Storage {
         if body.failure() == Some(ReadFailure::Unreadable) {
             self.spill.reads.errors += 1;
             if let Some(unsaid) = self.spill.log.due(Said::Unreadable, now) {
-                tracing::error!(job = %body.job(), segment = body.at().segment, unsaid, "a spilled body cannot be read");
+                let (file, reason) = body.explanation().unwrap_or_default();
+                tracing::error!(job = %body.job(), segment = body.at().segment, file, reason, unsaid, "a spilled body cannot be read");
             }
         }
     }

@@ -36,10 +36,13 @@ impl Storage {
         if reclaim.ordered > 0 || reclaim.retry_at.is_some() || engine.segments().unused().next().is_none() {
             return;
         }
-        let Some(file) = self.aof.file.as_mut().filter(|file| file.has_all_releases()) else { return };
+        let Some(file) =
+            self.aof.file.as_mut().filter(|file| file.has_all_releases() || file.must_empty_segments())
+        else {
+            return;
+        };
         let is_idle = |number: &u32| !self.spill.reads.needs(*number);
-        let order = if file.is_out_of_space() {
-            // The log needs room before it can record that these jobs are over.
+        let order = if file.must_empty_segments() {
             Order::Empty(engine.segments().finished().filter(is_idle).collect())
         } else {
             let (numbers, position) =

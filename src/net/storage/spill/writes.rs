@@ -47,7 +47,8 @@ impl Writes {
 impl Storage {
     /// Tells the engine when bodies spill. They do not while the AOF is off or fails.
     pub(in crate::net) fn set_spill_limits(&self, engine: &mut Engine, config: &Configuration) {
-        let limits = SpillLimits::new(config.maxmemory.0, config.spill_max_bytes.0);
+        let limits = SpillLimits::new(config.maxmemory.0, config.spill_max_bytes.0)
+            .or_else(|| engine.segments().exist().then(|| SpillLimits::only_compaction(config.maxmemory.0)));
         engine.segments_mut().set_limits(limits.filter(|_| self.aof.is_working()));
     }
 
@@ -57,10 +58,12 @@ impl Storage {
     }
 
     /// Hands the new segments to the thread. Returns the numbers of those that it cannot take.
-    pub(in crate::net) fn write_segments(&mut self, config: &Configuration, reactor: &Reactor) -> Vec<u32> {
+    pub(in crate::net) fn write_segments(&mut self, reactor: &Reactor) -> Vec<u32> {
         let mut failed = Vec::new();
         for segment in std::mem::take(&mut self.spill.writes.built) {
-            let reserve = if segment.is_compaction() { 0 } else { self.disk_reserve(config, reactor.now()) };
+            // Bodies that spill leave the base, and so the reserve. A compaction is part of the reserve.
+            let reserve =
+                if segment.is_compaction() { 0 } else { self.disk_reserve().saturating_sub(segment.size()) };
             self.spill.writes.ordered += 1;
             match self.spill.start_disk(reactor.waker()) {
                 Ok(disk) => disk.order(Order::Write { segment, reserve }),
@@ -77,16 +80,6 @@ impl Storage {
     pub(in crate::net) fn update_throttle(&mut self, engine: &Engine) -> bool {
         let throttles = engine.segments().is_behind();
         std::mem::replace(&mut self.spill.writes.throttles, throttles) && !throttles
-    }
-
-    /// What segments leave free for the append-only file. A base, its log and the next base can each be as large as the memory,
-    /// and without room for them no segment could be freed.
-    fn disk_reserve(&self, config: &Configuration, now: UnixMillis) -> u64 {
-        let (max, size) = (config.maxmemory.0, self.aof_facts(now).details.current_size);
-        max.saturating_mul(3)
-            .saturating_sub(size)
-            .max(max)
-            .saturating_add(config.auto_aof_rewrite_min_size.0.min(max))
     }
 
     pub(super) fn segment_failed(&mut self, why: NotWritten, now: UnixMillis) {

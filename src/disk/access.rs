@@ -1,0 +1,38 @@
+//! Who may read the files of a log. A new file is no more accessible than those that it joins or replaces.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::Path;
+
+use crate::aof::Names;
+
+/// Mode, owner and group for a new file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Access {
+    mode: u32,
+    owner: u32,
+    group: u32,
+}
+
+impl Access {
+    /// The rights that all bases and logs with these names grant. `None` if there are none.
+    pub(crate) fn of_log(dir: &Path, names: &Names) -> Option<Access> {
+        let entries = fs::read_dir(dir).ok()?.flatten();
+        let ours =
+            entries.filter(|entry| entry.file_name().to_str().is_some_and(|name| names.has_records_in(name)));
+        let files = ours.filter_map(|entry| fs::metadata(entry.path()).ok()).filter(|file| file.is_file());
+        files
+            .map(|file| Access { mode: file.mode() & 0o666, owner: file.uid(), group: file.gid() })
+            .reduce(|first, next| Access { mode: first.mode & next.mode, ..first })
+    }
+
+    /// Applies it to a file that only its owner can read so far. Where the system refuses, the file stays so.
+    pub(super) fn grant(self, file: &File) {
+        // Only root can give a file away.
+        let has_group = fchown(file, Some(self.owner), Some(self.group))
+            .or_else(|_| fchown(file, None, Some(self.group)))
+            .is_ok();
+        let mode = if has_group { self.mode } else { self.mode & !0o060 | (self.mode & 0o006) << 3 };
+        let _ = file.set_permissions(Permissions::from_mode(mode | 0o600));
+    }
+}

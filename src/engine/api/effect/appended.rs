@@ -1,0 +1,71 @@
+//! The records of a step, and what its output waits for.
+
+use super::{Effects, Hold};
+use crate::aof::{OwnerRecord, Record};
+
+/// Records for the append-only file, encoded.
+#[derive(Debug, Default)]
+pub(crate) struct Appended {
+    pub(super) records: Vec<(u8, u32)>,
+    pub(super) bytes: Vec<u8>,
+    pub(super) hold: Hold,
+    /// The greatest among the records that are waited for.
+    pub(super) weight: Weight,
+}
+
+impl Appended {
+    pub(crate) fn add(&mut self, record: &Record<'_>, hold: Hold) {
+        self.weight = self.weight.max(Weight::of(record, hold));
+        let before = self.bytes.len();
+        record.encode(&mut self.bytes);
+        self.records.push((record.kind(), (self.bytes.len() - before) as u32));
+        self.hold(hold);
+    }
+
+    pub(crate) fn add_owner(&mut self, record: &OwnerRecord, hold: Hold) {
+        let before = self.bytes.len();
+        record.encode(&mut self.bytes);
+        self.records.push((OwnerRecord::KIND, (self.bytes.len() - before) as u32));
+        self.hold(hold);
+    }
+
+    pub(crate) fn hold(&mut self, hold: Hold) {
+        self.hold = self.hold.max(hold);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.records.clear();
+        self.bytes.clear();
+        (self.hold, self.weight) = (Hold::No, Weight::None);
+    }
+}
+
+/// What the loss of a record would mean.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Weight {
+    #[default]
+    None,
+    /// A job that has ended is delivered again.
+    Redelivery,
+    /// A job is lost, or an at-most-once job is delivered twice.
+    BrokenGuarantee,
+}
+
+impl Weight {
+    #[inline]
+    fn of(record: &Record<'_>, hold: Hold) -> Weight {
+        match record {
+            Record::Acked(_) | Record::Forgotten { .. } => Weight::Redelivery,
+            Record::Job(_) | Record::Standing(_) if hold != Hold::No => Weight::BrokenGuarantee,
+            _ => Weight::None,
+        }
+    }
+}
+
+impl Effects {
+    /// Whether the step has ended jobs, and has logged nothing whose loss would be worse than their redelivery.
+    #[inline]
+    pub(crate) fn only_ends_jobs(&self) -> bool {
+        self.appended.weight == Weight::Redelivery
+    }
+}

@@ -1,0 +1,68 @@
+//! How much of the append-only file the jobs of this node take, and will take until they have ended.
+//!
+//! Bodies are counted exactly. The rest of a record is estimated from a sample, so that no job pays for a counter.
+
+use super::Store;
+use super::job::Job;
+use super::phase::Phase;
+use crate::types::extras::{Pairs, TARGETS};
+
+/// How many jobs are sampled, and how many slots are searched for each.
+const SAMPLES: u64 = 64;
+const SLOTS_PER_SAMPLE: usize = 256;
+/// A job's frame and fixed fields, a reference to a segment, and a few options.
+const RECORD_BYTES: u64 = 116;
+const HOLDER_BYTES: u64 = 20;
+const OWNER_RECORD_BYTES: u64 = 64;
+/// The records of one delivery and of an end, without those that only shared jobs have.
+const END_BYTES: u64 = 96;
+
+/// Estimated bytes in the append-only file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// The size of a base written now.
+    pub(crate) base: u64,
+    /// What delivering and acknowledging all jobs adds, including the fan-out of delayed topic jobs.
+    pub(crate) to_drain: u64,
+}
+
+impl Store {
+    pub(crate) fn footprint(&self) -> Footprint {
+        let (mut sum, mut sampled) = (Footprint::default(), 0);
+        let slots = self.jobs.slot_count() as u64;
+        for cursor in (0..slots).step_by(slots.div_ceil(SAMPLES).max(1) as usize) {
+            self.jobs.scan(cursor, SLOTS_PER_SAMPLE, |_, job| {
+                let one = self.footprint_without_body(job);
+                sum = Footprint { base: sum.base + one.base, to_drain: sum.to_drain + one.to_drain };
+                sampled += 1;
+                false
+            });
+        }
+        if sampled == 0 {
+            (sum, sampled) = (Footprint { base: RECORD_BYTES + HOLDER_BYTES, to_drain: END_BYTES }, 1);
+        }
+        let jobs = self.jobs.len();
+        let others = self.memory.resident_body_bytes(jobs) + self.jobs.extras_bytes() + self.outcomes.bytes();
+        Footprint {
+            base: (sum.base / sampled).saturating_mul(jobs as u64) + others as u64,
+            to_drain: (sum.to_drain / sampled).saturating_mul(jobs as u64),
+        }
+    }
+
+    fn footprint_without_body(&self, job: &Job) -> Footprint {
+        let holders = job.holders().len() as u64 * HOLDER_BYTES;
+        let owner = if job.is_shared() { OWNER_RECORD_BYTES } else { 0 };
+        let base = RECORD_BYTES + holders + owner + self.queue_name_of(job).map_or(0, <[u8]>::len) as u64;
+        let end = END_BYTES + if job.is_shared() { 3 * owner + 2 * holders } else { 0 };
+        let targets = self.jobs.extras(job).get(TARGETS).filter(|_| job.phase != Phase::Ended);
+        let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
+        // Each bound queue's job is in the log, and then in a base.
+        let copy = 2 * (base + job.body.bytes().map_or(0, <[u8]>::len) as u64) + end;
+        Footprint { base, to_drain: end + copies * copy }
+    }
+
+    /// Whether most memory holds something else than bodies, so that spilling cannot help.
+    pub(crate) fn is_memory_mostly_records(&self) -> bool {
+        (self.memory.resident_body_bytes(self.jobs.len()) as u64) < self.used_memory() / 2
+    }
+}

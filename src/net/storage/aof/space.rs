@@ -1,0 +1,219 @@
+//! Measures the disk, and does what `reserve.rs` decides: refuses jobs, starts rewrites, and frees the ballast.
+//!
+//! The ballast is space that the lock file holds. After another program has filled the disk, it makes room for the small base
+//! of a drained node.
+
+use std::io::ErrorKind;
+
+use super::OpenFile;
+use crate::aof::{Failure, Seq, SyncPolicy};
+use crate::disk::{Capacity, OsFiles};
+use crate::engine::internal::Engine;
+use crate::net::storage::Storage;
+use crate::net::storage::reserve::{Level, Usage};
+use crate::types::{Millis, UnixMillis, size_text};
+
+/// How often the disk is measured while there is enough space and the loop runs anyway, and while there is not.
+const PERIOD: Millis = Millis(1000);
+const PERIOD_WHEN_LOW: Millis = Millis(100);
+
+/// Why jobs are refused at [`Level::Low`].
+const REFUSAL: &str =
+    "No space left on device, except for the reserve that finishing the existing jobs needs";
+
+/// What is known of the disk of an open file.
+#[derive(Debug)]
+pub(super) struct Space {
+    files: OsFiles,
+    level: Level,
+    reserve: u64,
+    /// The next measurement is due at this time, or at this position of the log.
+    measure_at: UnixMillis,
+    measure_from: Seq,
+    ballast: Ballast,
+    /// The measurement at which a rewrite was last asked for, until one succeeds.
+    asked_at: Option<Usage>,
+    /// The highest estimate of the base since just before the running rewrite.
+    highest_estimate: u64,
+    /// By how much the last base exceeded which estimate. Without this, rewrites that free nothing would follow each other.
+    underestimate: (u64, u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ballast {
+    /// An earlier process may have left it.
+    Unknown,
+    Held,
+    Freed,
+}
+
+impl Space {
+    pub(super) fn new(files: OsFiles) -> Space {
+        Space {
+            files,
+            level: Level::Ample,
+            reserve: 0,
+            measure_at: UnixMillis(0),
+            measure_from: Seq(0),
+            ballast: Ballast::Unknown,
+            asked_at: None,
+            highest_estimate: 0,
+            underestimate: (0, 1),
+        }
+    }
+
+    pub(super) fn files(&self) -> &OsFiles {
+        &self.files
+    }
+
+    /// Notes an estimate of the base, and corrects it by what the last rewrite has shown.
+    pub(super) fn corrected(&mut self, estimate: u64, is_rewriting: bool) -> u64 {
+        self.highest_estimate = if is_rewriting { self.highest_estimate.max(estimate) } else { estimate };
+        let (excess, then) = self.underestimate;
+        estimate + (u128::from(excess) * u128::from(estimate.min(then)) / u128::from(then)) as u64
+    }
+
+    /// A rewrite has made a base of this size.
+    pub(super) fn note_rewrite(&mut self, size: u64) {
+        self.underestimate = (size.saturating_sub(self.highest_estimate), self.highest_estimate.max(1));
+        (self.measure_at, self.asked_at) = (UnixMillis(0), None);
+    }
+}
+
+impl OpenFile {
+    /// Whether the log cannot grow, because of the disk, a quota or a limit on the size of files.
+    fn cannot_grow(&self) -> bool {
+        self.is_out_of_space()
+            || self.failure.as_ref().and_then(Failure::kind) == Some(ErrorKind::FileTooLarge)
+    }
+
+    /// Whether the disk, or a quota, refuses the log's writes.
+    pub(in crate::net::storage) fn is_out_of_space(&self) -> bool {
+        matches!(
+            self.failure.as_ref().and_then(Failure::kind),
+            Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        )
+    }
+
+    pub(in crate::net::storage) fn is_low_on_space(&self) -> bool {
+        self.space.level == Level::Low
+    }
+
+    fn usage(&mut self, engine: &Engine) -> Usage {
+        // A log that fails takes nothing more, and a base replaces what it lacks.
+        let unwritten = if self.failure.is_some() {
+            0
+        } else {
+            self.journal.seq().0.saturating_sub(self.disk.written().0)
+        };
+        let unfinished = self.rewrites.handed_over().saturating_sub(self.disk.base_backlog() as u64);
+        let disk = self.space.files.capacity().unwrap_or(Capacity { total: u64::MAX, free: u64::MAX });
+        let free = disk.free.saturating_add(unfinished).saturating_sub(unwritten);
+        let segments = engine.segments();
+        let mut jobs = segments.footprint();
+        jobs.base = self.space.corrected(jobs.base, self.rewrites.running().is_some());
+        Usage {
+            disk: Capacity { free, ..disk },
+            files: self.size(),
+            jobs,
+            compaction: segments.compaction_bytes(),
+        }
+    }
+
+    #[cold]
+    fn measure(&mut self, engine: &mut Engine, now: UnixMillis) {
+        let usage = self.usage(engine);
+        let level = usage.level(self.space.level);
+        match (self.space.level == Level::Low, level == Level::Low) {
+            (false, true) => tracing::warn!(
+                free = size_text(usage.disk.free),
+                reserve = size_text(usage.reserve()),
+                "the disk is nearly full; new jobs are refused until there is room"
+            ),
+            (true, false) => tracing::info!("the disk has room again, new jobs are accepted"),
+            _ => {}
+        }
+        (self.space.level, self.space.reserve) = (level, usage.reserve());
+        let urgency = if self.cannot_grow() { Level::Low } else { level };
+        self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
+        self.space.measure_from = Seq(self.journal.seq().0.saturating_add(usage.unmeasured_bytes()));
+        engine.segments_mut().set_disk_space(level == Level::Low, usage.compaction_room());
+        if self.rewrites.running().is_none() {
+            // A new log helps against a limit on the size of files even if no record is dead.
+            let is_useful = usage.is_rewrite_useful(urgency) || self.cannot_grow();
+            let freed = self.adjust_ballast(&usage, is_useful || self.rewrites.is_asked());
+            if (is_useful || self.keeps_segments) && usage.fits_base(freed) {
+                self.ask_for_space(usage);
+            }
+        }
+    }
+
+    /// Returns how many bytes it has freed.
+    fn adjust_ballast(&mut self, usage: &Usage, wants_rewrite: bool) -> u64 {
+        let is_lacking = !usage.fits_base(0) || self.is_out_of_space();
+        let completes_base = wants_rewrite && is_lacking && usage.fits_base(usage.ballast());
+        // Under `always` no worker gets on before the log does.
+        let blocks_workers = self.is_out_of_space() && self.policy == SyncPolicy::Always;
+        if self.space.ballast != Ballast::Freed && (completes_base || blocks_workers) {
+            self.lock.deallocate();
+            self.space.ballast = Ballast::Freed;
+            return usage.ballast();
+        }
+        let has_room = usage.disk.free >= usage.reserve().saturating_add(2 * usage.ballast());
+        if self.space.ballast != Ballast::Held
+            && has_room
+            && self.failure.is_none()
+            && self.lock.allocate(usage.ballast())
+        {
+            self.space.ballast = Ballast::Held;
+        }
+        0
+    }
+
+    /// The pause after a failed rewrite ends early if its chances have become much better.
+    fn ask_for_space(&mut self, usage: Usage) {
+        let is_better =
+            |last: Usage| usage.jobs.base < last.jobs.base / 2 || usage.disk.free / 2 > last.disk.free;
+        if self.space.asked_at.is_none_or(is_better) {
+            self.space.asked_at = Some(usage);
+            self.rewrites.end_pause();
+        }
+        self.rewrites.ask();
+    }
+}
+
+impl Storage {
+    /// Measures the disk if enough was logged since the last time. Called after each step.
+    #[inline]
+    pub(in crate::net) fn measure_disk_after_records(&mut self, engine: &mut Engine, now: UnixMillis) {
+        if let Some(file) =
+            self.aof.file.as_mut().filter(|file| file.journal.seq() >= file.space.measure_from)
+        {
+            file.measure(engine, now);
+        }
+    }
+
+    /// Measures the disk if it is time to.
+    pub(in crate::net) fn measure_disk(&mut self, engine: &mut Engine, now: UnixMillis) {
+        if let Some(file) = self.aof.file.as_mut().filter(|file| file.space.measure_at <= now) {
+            file.measure(engine, now);
+        }
+    }
+
+    /// With enough space, an idle node does not wake up to measure.
+    pub(in crate::net::storage) fn next_measurement(&self) -> Option<UnixMillis> {
+        let file = self.aof.file.as_ref()?;
+        (file.is_low_on_space() || file.cannot_grow()).then_some(file.space.measure_at)
+    }
+
+    /// Why new jobs are refused although the AOF may be writable.
+    #[inline]
+    pub(in crate::net) fn lack_of_space(&self) -> Option<&'static str> {
+        self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| REFUSAL)
+    }
+
+    /// How much of the disk must stay free.
+    pub(in crate::net::storage) fn disk_reserve(&self) -> u64 {
+        self.aof.file.as_ref().map_or(0, |file| file.space.reserve)
+    }
+}

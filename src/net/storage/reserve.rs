@@ -1,0 +1,126 @@
+//! The disk reserve: new jobs are refused while there is still room to finish those that exist.
+//!
+//! The reserve holds the records that drain the node, one new base and one compaction. Workers so never meet a disk that the
+//! node has filled itself, and a rewrite can always turn their acknowledgements into free space. This file decides, and does no
+//! I/O; `aof/space.rs` measures and acts.
+
+use crate::disk::Capacity;
+use crate::engine::Footprint;
+
+/// The margin is this share of the file system, within these bounds. It covers what is logged between two measurements.
+const MARGIN_SHARE: u64 = 32;
+const LEAST_MARGIN: u64 = 64 << 10;
+const MOST_MARGIN: u64 = 64 << 20;
+/// The most space that is allocated in advance, for a disk that another program fills.
+const MOST_BALLAST: u64 = 4 << 20;
+
+/// How much of the disk is left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Level {
+    #[default]
+    Ample,
+    /// Less than twice the reserve: dead records are reclaimed early.
+    Tight,
+    /// Less than the reserve: new jobs and replicas are refused too.
+    Low,
+}
+
+/// One measurement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Usage {
+    /// As it will be when all records are written, and without an unfinished base.
+    pub(super) disk: Capacity,
+    /// The size of the base and the logs.
+    pub(super) files: u64,
+    pub(super) jobs: Footprint,
+    /// What compacting one segment takes.
+    pub(super) compaction: u64,
+}
+
+impl Usage {
+    pub(super) fn margin(&self) -> u64 {
+        (self.disk.total / MARGIN_SHARE).clamp(LEAST_MARGIN, MOST_MARGIN)
+    }
+
+    pub(super) fn ballast(&self) -> u64 {
+        self.margin().min(MOST_BALLAST)
+    }
+
+    /// The part of the reserve that the log may use. The share of the base allows for errors of its estimate.
+    fn log_room(&self) -> u64 {
+        self.jobs.to_drain.saturating_add(self.jobs.base / 8 + self.margin())
+    }
+
+    pub(super) fn reserve(&self) -> u64 {
+        self.log_room().saturating_add(self.jobs.base + self.compaction)
+    }
+
+    pub(super) fn level(&self, before: Level) -> Level {
+        let hysteresis = if before == Level::Low { self.margin() / 4 } else { 0 };
+        match self.disk.free {
+            free if free < self.reserve().saturating_add(hysteresis) => Level::Low,
+            free if free < self.reserve().saturating_mul(2) => Level::Tight,
+            _ => Level::Ample,
+        }
+    }
+
+    /// Whether a rewrite frees enough to be worth its writes. At `Low`, that is so before the log has used up its room.
+    pub(super) fn is_rewrite_useful(&self, level: Level) -> bool {
+        let dead = self.files.saturating_sub(self.jobs.base);
+        match level {
+            Level::Ample => false,
+            Level::Tight => dead >= self.log_room().max(self.jobs.base / 2),
+            Level::Low => dead >= self.jobs.base / 16 + self.margin() / 4,
+        }
+    }
+
+    /// Whether a base fits, with so many more free bytes.
+    pub(super) fn fits_base(&self, more: u64) -> bool {
+        self.disk.free.saturating_add(more) > self.jobs.base + LEAST_MARGIN / 4
+    }
+
+    /// How much a compaction may write without taking the room of a base.
+    pub(super) fn compaction_room(&self) -> u64 {
+        self.disk.free.saturating_sub(self.jobs.base + self.margin()) / 2
+    }
+
+    /// How much may be logged before the next measurement. Each logged byte can add more than one to the reserve.
+    pub(super) fn unmeasured_bytes(&self) -> u64 {
+        (self.disk.free.saturating_sub(self.reserve()) / 8).max(self.margin() / 8)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    fn usage(free: u64, files: u64, base: u64) -> Usage {
+        let jobs = Footprint { base, to_drain: base / 8 };
+        Usage { disk: Capacity { total: 128 * MB, free }, files, jobs, compaction: 0 }
+    }
+
+    #[test]
+    fn jobs_are_refused_below_the_reserve_and_accepted_a_little_above_it() {
+        let level = |free, before| usage(free, 32 * MB, 32 * MB).level(before);
+        assert_eq!(usage(0, 0, 32 * MB).reserve(), 44 * MB);
+        assert_eq!([44 * MB - 1, 44 * MB].map(|free| level(free, Level::Tight)), [Level::Low, Level::Tight]);
+        assert_eq!([45 * MB - 1, 45 * MB].map(|free| level(free, Level::Low)), [Level::Low, Level::Tight]);
+        assert_eq!(
+            [88 * MB - 1, 88 * MB].map(|free| level(free, Level::Tight)),
+            [Level::Tight, Level::Ample]
+        );
+    }
+
+    #[test]
+    fn a_log_that_grows_into_the_reserve_is_rewritten_while_a_base_still_fits() {
+        for base in [0, MB, 32 * MB] {
+            let reserve = usage(0, base, base).reserve();
+            let grown = |bytes: u64| usage(reserve - bytes, base + bytes, base);
+            let first =
+                (0..reserve).step_by(4096).map(grown).find(|usage| usage.is_rewrite_useful(Level::Low));
+            assert!(first.is_some_and(|usage| usage.files > base && usage.fits_base(0)), "{base}");
+        }
+    }
+}
