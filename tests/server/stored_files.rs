@@ -9,7 +9,7 @@ use disque::resp::Value;
 use crate::aof::{files, kill};
 use crate::full_disk::SmallDisk;
 use crate::memory_relief::ids_of;
-use crate::spill::{add, rewrite, segments, start, take};
+use crate::spill::{add, major_version, rewrite, segments, start, take};
 use crate::spill_faults::{place_of, tool};
 use crate::support::{Scratch, decode};
 use crate::tools::{info_number, launch, text, wait_until, words};
@@ -155,4 +155,29 @@ fn the_error_of_a_full_node_names_the_limit_that_a_long_body_exceeds() {
         refusal.as_ref().is_some_and(|reply| text(reply).ends_with("have reached spill-max-bytes")),
         "{refusal:?}"
     );
+}
+
+#[test]
+fn the_bodies_of_a_topic_are_stored_once() {
+    let (dir, copy) = (Scratch::new(), Scratch::new());
+    let (server, mut client) = start(dir.path(), "--maxmemory 100mb");
+    (0..20).for_each(|queue| _ = client.run(&format!("QBIND topic q{queue}")));
+    add(&mut client, "topic", 0..300, "");
+    wait_until("the format changes", || major_version(dir.path()) == 4);
+    rewrite(&mut client);
+    add(&mut client, "topic", 300..400, "");
+    wait_until("all are queued", || client.run("QLEN q19") == Value::Int(400));
+    // The bodies alone would take 8 MB.
+    assert!(info_number(&mut client, "aof_current_size") < 2 << 20);
+    kill(server);
+    let inlined = tool(dir.path(), &format!("--inline {}/disque.aof disque.aof", copy.path().display()), "");
+    assert_eq!((inlined.code, major_version(copy.path())), (Some(0), 1), "{inlined:?}");
+    for dir in [dir.path(), copy.path()] {
+        let (_server, mut client) = start(dir, "--maxmemory 100mb");
+        for queue in 0..20 {
+            assert_eq!(take(&mut client, &format!("q{queue}"), 400), Vec::from_iter(0..400));
+        }
+        rewrite(&mut client);
+        assert_eq!(major_version(dir), 1);
+    }
 }
