@@ -5,7 +5,7 @@
 //! | offset | size | field                                                              |
 //! |--------|------|--------------------------------------------------------------------|
 //! | 0      | 8    | magic: `DQAOF` CR LF, 0x1a                                         |
-//! | 8      | 2    | major version: 1; 2 or 3 if records may refer to segments          |
+//! | 8      | 2    | major version: 1; 2 or 3 with segments; 4 with shared bodies too   |
 //! | 10     | 2    | minor version, 0: later ones have more kinds of records            |
 //! | 12     | 4    | kind of file: 1 a base, 2 a log                                    |
 //! | 16     | 8    | its number                                                         |
@@ -45,6 +45,8 @@ const MAJOR: u16 = 1;
 /// Earlier releases would take a record with a reference for a job with an empty body, so they must refuse the file.
 /// That includes release 0.2, which wrote version 2 and knows no references with a key.
 const MAJOR_WITH_REFERENCES: u16 = 3;
+/// Earlier releases would skip the records of jobs that share a body.
+pub(super) const MAJOR_WITH_SHARED_BODIES: u16 = 4;
 const MINOR: u16 = 0;
 
 /// What a file is for.
@@ -94,7 +96,7 @@ impl fmt::Display for HeaderError {
             HeaderError::NotOurs => f.write_str("this is no append-only file of Disque"),
             HeaderError::Version { major } => write!(
                 f,
-                "the file has the format version {major}, and this server reads up to {MAJOR_WITH_REFERENCES}; \
+                "the file has the format version {major}, and this server reads up to {MAJOR_WITH_SHARED_BODIES}; \
                  use the version of the server that wrote it, or a later one"
             ),
         }
@@ -146,7 +148,12 @@ impl FileHeader {
 
     /// Whether records that refer to new segments may be appended to a file that begins so.
     pub(crate) fn allows_references(bytes: &[u8; HEADER_LEN]) -> bool {
-        FileHeader::major_version(bytes) == MAJOR_WITH_REFERENCES
+        FileHeader::major_version(bytes) >= MAJOR_WITH_REFERENCES
+    }
+
+    /// Whether the records of a file that begins so may share bodies.
+    pub(crate) fn shares_bodies(bytes: &[u8; HEADER_LEN]) -> bool {
+        FileHeader::major_version(bytes) >= MAJOR_WITH_SHARED_BODIES
     }
 
     /// The major version of a file that begins so; 1 if both copies are damaged.
@@ -171,7 +178,7 @@ impl FileHeader {
             return Err(HeaderError::NotOurs);
         }
         let major = u16::from_le_bytes(part(copy, 8));
-        if !(MAJOR..=MAJOR_WITH_REFERENCES).contains(&major) {
+        if !(MAJOR..=MAJOR_WITH_SHARED_BODIES).contains(&major) {
             return Err(HeaderError::Version { major });
         }
         let kind = match u32::from_le_bytes(part(copy, 12)) {
@@ -305,11 +312,11 @@ mod tests {
     fn a_file_of_a_later_major_version_is_refused_by_that() {
         let mut bytes = header().encode();
         for copy in bytes.as_chunks_mut::<COPY_LEN>().0 {
-            copy[8] = 4;
+            copy[8] = 5;
             let sum = crc32c::crc32c(&copy[..60]);
             copy[60..].copy_from_slice(&sum.to_le_bytes());
         }
-        assert_eq!(FileHeader::decode(&bytes), Err(HeaderError::Version { major: 4 }));
+        assert_eq!(FileHeader::decode(&bytes), Err(HeaderError::Version { major: 5 }));
         assert_eq!(FileHeader::decode(&[0; HEADER_LEN]), Err(HeaderError::NotOurs));
     }
 

@@ -1,12 +1,14 @@
 //! The loop's end of the log: puts frames around records, and knows where in the stream they stand.
 
 use super::frame::Framer;
+use super::shared_bodies::BodySharing;
 use super::writer::Seq;
 
 /// Frames for the log at hand, until the writer takes them.
 #[derive(Debug)]
 pub struct Journal {
     framer: Framer,
+    sharing: Option<Box<BodySharing>>,
     buffer: Vec<u8>,
     seq: Seq,
 }
@@ -14,14 +16,17 @@ pub struct Journal {
 impl Journal {
     /// For a log with this salt, from this place on.
     pub fn new(salt: u64, offset: u64) -> Journal {
-        Journal { framer: Framer::new(salt, offset), buffer: Vec::new(), seq: Seq(0) }
+        Journal { framer: Framer::new(salt, offset), sharing: None, buffer: Vec::new(), seq: Seq(0) }
     }
 
     /// Frames a record of this kind; its position is the one behind it.
     #[inline]
     pub fn append(&mut self, kind: u8, payload: &[u8]) -> Seq {
         let before = self.framer.offset();
-        self.framer.frame(kind, payload, &mut self.buffer);
+        match &mut self.sharing {
+            Some(sharing) => sharing.frame(&mut self.framer, kind, payload, &mut self.buffer),
+            None => self.framer.frame(kind, payload, &mut self.buffer),
+        }
         self.seq.0 += self.framer.offset() - before;
         self.seq
     }
@@ -44,6 +49,15 @@ impl Journal {
     /// Records go to another log from now on. What was framed before must have been taken.
     pub fn switch(&mut self, salt: u64, offset: u64) {
         assert!(self.buffer.is_empty(), "frames of the log before were not taken");
-        self.framer = Framer::new(salt, offset);
+        (self.framer, self.sharing) = (Framer::new(salt, offset), None);
+    }
+
+    /// Says whether the log at hand has the format for shared bodies.
+    pub(crate) fn share_bodies(&mut self, shares: bool) {
+        self.sharing = shares.then(Box::default);
+    }
+
+    pub(crate) fn shares_bodies(&self) -> bool {
+        self.sharing.is_some()
     }
 }

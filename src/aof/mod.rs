@@ -7,6 +7,7 @@
 //! * `frame.rs`: the header of files, the frame around records;
 //! * `reader.rs`, `window.rs`, `rc1.rs`: bytes to records, whatever has become of them;
 //! * `segment.rs`, `segment_header.rs`: the files of bodies that do not fit in memory;
+//! * `shared_bodies.rs`: equal bodies, stored once;
 //! * `chain.rs`: which files make up the log;
 //! * `layer.rs`, `load.rs`, `journal.rs`, `writer.rs`, `rewriter.rs`: reading and writing them, over any file
 //!   system.
@@ -23,6 +24,7 @@ mod record;
 mod rewriter;
 mod segment;
 mod segment_header;
+mod shared_bodies;
 #[cfg(test)]
 mod tests;
 mod window;

@@ -18,6 +18,7 @@ use super::frame::{FRAME_HEADER_LEN, FileHeader, FrameHeader, HEADER_LEN, Header
 use super::owner::OwnerRecord;
 use super::rc1::{Rc1, Rc1Error};
 use super::record::Record;
+use super::shared_bodies::RecentBodies;
 use super::window::Window;
 use crate::types::NodeId;
 
@@ -112,6 +113,8 @@ pub struct Reader {
     /// The nodes of the record at hand; kept for its capacity.
     nodes: Vec<NodeId>,
     owner: Option<OwnerRecord>,
+    /// `None` if the file shares no bodies.
+    recent_bodies: Option<RecentBodies>,
 }
 
 /// What stands at a place.
@@ -170,6 +173,7 @@ impl Reader {
             return self.recognise_zeros();
         }
         let (header, damaged) = FileHeader::decode(bytes)?;
+        self.recent_bodies = FileHeader::shares_bodies(bytes).then(RecentBodies::default);
         self.window.take(HEADER_LEN);
         Ok(Some(Format::Framed { header, damaged }))
     }
@@ -234,7 +238,11 @@ impl Reader {
         let at = self.window.offset();
         let len = FRAME_HEADER_LEN + header.len as usize;
         let payload = &self.window.take(len)[FRAME_HEADER_LEN..];
-        match Record::decode(header.kind, payload, &mut self.nodes) {
+        let decoded = match &mut self.recent_bodies {
+            Some(bodies) => bodies.decode((at, header.kind), payload, &mut self.nodes),
+            None => Record::decode(header.kind, payload, &mut self.nodes),
+        };
+        match decoded {
             Ok(Some(record)) => Next::Record { at, end: at + len as u64, record },
             Ok(None) => {
                 self.owner = OwnerRecord::decode(header.kind, payload);

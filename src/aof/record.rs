@@ -340,6 +340,19 @@ fn encode_job(job: &JobRecord<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(image.body.bytes());
 }
 
+/// The body at the end of a payload, if that is the record of a job whose ID may be derived from another job's.
+pub(super) fn derived_body(kind: u8, mut payload: &[u8]) -> Option<&[u8]> {
+    let number =
+        |bytes: &[u8], at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
+    match kind {
+        JOB => {}
+        JOB_WITH_EXTRAS => payload = payload.get(4 + number(payload, 0)?..)?,
+        _ => return None,
+    }
+    let is_derived = JobId::from_bytes(*payload.first_chunk()?).ttl_minutes() | 1 == u16::MAX;
+    payload.get(JOB_FIXED + number(payload, 64)? + number(payload, 68)? * NODE_LEN..).filter(|_| is_derived)
+}
+
 fn decode_extras<'a>(input: &mut &'a [u8]) -> Result<Extras<'a>, RecordError> {
     let len = u32::from_le_bytes(array(input)?) as usize;
     let extras = input.split_off(..len).and_then(Extras::parse);

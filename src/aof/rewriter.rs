@@ -16,10 +16,11 @@
 use std::io;
 
 use super::chain::{Base, Chain, Names};
-use super::frame::{FileHeader, FileKind, Framer, HEADER_LEN};
+use super::frame::{FileHeader, FileKind, Framer, HEADER_LEN, MAJOR_WITH_SHARED_BODIES};
 use super::layer::{FileLayer, uninterrupted, write_all};
 use super::owner::Entry;
 use super::record::Record;
+use super::shared_bodies::BodySharing;
 use super::writer::{Failure, LogFile};
 use crate::types::{NodeId, UnixMillis};
 
@@ -46,6 +47,8 @@ pub struct Rewriter<L: FileLayer> {
     replaces_rc1: bool,
     /// The records of new files may refer to segments.
     allows_references: bool,
+    /// They may do that, and share bodies.
+    shares_bodies: bool,
 }
 
 #[derive(Debug)]
@@ -80,12 +83,18 @@ impl<L: FileLayer> Rewriter<L> {
             sync_each: BASE_SYNC_BYTES,
             replaces_rc1,
             allows_references: false,
+            shares_bodies: false,
         }
     }
 
     /// Whether the next files get the format in which records may refer to segments. Earlier releases refuse it.
     pub fn allow_references(&mut self, allows: bool) {
         self.allows_references = allows;
+    }
+
+    /// Whether the next files get the format in which records may also share bodies. Releases up to 0.4.0 refuse it.
+    pub(crate) fn share_bodies(&mut self, shares: bool) {
+        self.shares_bodies = shares;
     }
 
     /// Whether a base is synced while it is written, or only at its end.
@@ -116,7 +125,11 @@ impl<L: FileLayer> Rewriter<L> {
 
     fn make(&mut self, name: &str, header: &FileHeader) -> Result<L::File, Failure> {
         let file = self.call("open", |layer| layer.create(name))?;
-        let bytes = header.encode_for(self.allows_references);
+        let bytes = if self.shares_bodies {
+            header.encode_as(MAJOR_WITH_SHARED_BODIES)
+        } else {
+            header.encode_for(self.allows_references)
+        };
         write_all(&mut self.layer, &file, 0, &bytes).map_err(|error| Failure::new("write", &error))?;
         Ok(file)
     }
@@ -197,6 +210,7 @@ impl<L: FileLayer> Rewriter<L> {
 #[derive(Clone, Debug)]
 pub struct BaseFrames {
     framer: Framer,
+    sharing: Option<BodySharing>,
     records: u64,
     payload: Vec<u8>,
 }
@@ -204,7 +218,17 @@ pub struct BaseFrames {
 impl BaseFrames {
     /// For a base whose file has this salt.
     pub fn new(salt: u64) -> BaseFrames {
-        BaseFrames { framer: Framer::new(salt, HEADER_LEN as u64), records: 0, payload: Vec::new() }
+        BaseFrames {
+            framer: Framer::new(salt, HEADER_LEN as u64),
+            sharing: None,
+            records: 0,
+            payload: Vec::new(),
+        }
+    }
+
+    /// Says whether its file has the format for shared bodies.
+    pub(crate) fn sharing_bodies(self, shares: bool) -> BaseFrames {
+        BaseFrames { sharing: shares.then(BodySharing::default), ..self }
     }
 
     /// Appends the frame of a record to `out`.
@@ -220,7 +244,10 @@ impl BaseFrames {
     pub fn add_entry(&mut self, entry: &Entry<'_>, out: &mut Vec<u8>) {
         self.payload.clear();
         let kind = entry.encode(&mut self.payload);
-        self.framer.frame(kind, &self.payload, out);
+        match &mut self.sharing {
+            Some(sharing) => sharing.frame(&mut self.framer, kind, &self.payload, out),
+            None => self.framer.frame(kind, &self.payload, out),
+        }
         self.records += 1;
     }
 

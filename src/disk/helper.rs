@@ -14,8 +14,8 @@ pub(super) enum Errand {
     Begin { number: u64, log: Origin, base: Origin, incremental_sync: bool },
     /// Begin another base for a log that exists.
     BeginAgain { number: u64, base: Origin },
-    /// Whether the records of the next files may refer to segments.
-    AllowReferences(bool),
+    /// Whether the records of the next files may refer to segments, and share bodies.
+    Format { allows_references: bool, shares_bodies: bool },
     /// Append frames to the base.
     Base(Vec<u8>),
     /// The base is whole.
@@ -43,7 +43,10 @@ pub(super) fn run<L: FileLayer>(
                 failed = failure.is_some();
                 failure.into_iter().for_each(|failure| shared.tell(Event::Failed(failure)));
             }
-            Errand::AllowReferences(allows) => rewriter.allow_references(allows),
+            Errand::Format { allows_references, shares_bodies } => {
+                rewriter.allow_references(allows_references);
+                rewriter.share_bodies(shares_bodies);
+            }
             Errand::Base(bytes) => {
                 shared.base_written(bytes.len());
                 if failed {

@@ -271,8 +271,8 @@ where
     }
 
     /// Chooses the format of the next rewrite.
-    pub(crate) fn allow_references(&self, allows: bool) {
-        self.errand(Errand::AllowReferences(allows));
+    pub(crate) fn set_format(&self, allows_references: bool, shares_bodies: bool) {
+        self.errand(Errand::Format { allows_references, shares_bodies });
     }
 
     /// Appends frames to the base.

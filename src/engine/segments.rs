@@ -77,6 +77,11 @@ impl<'a> Segments<'a> {
         self.0.footprint()
     }
 
+    /// Whether so many jobs have equal bodies that the append-only file should store those once.
+    pub(crate) fn are_bodies_worth_sharing(self) -> bool {
+        self.0.are_bodies_worth_sharing()
+    }
+
     /// The disk space that compaction needs at least.
     pub(crate) fn compaction_bytes(self) -> u64 {
         self.0.compaction_bytes()

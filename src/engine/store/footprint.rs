@@ -16,6 +16,8 @@ const HOLDER_BYTES: u64 = 20;
 const OWNER_RECORD_BYTES: u64 = 64;
 /// The records of one delivery and of an end, without those that only shared jobs have.
 const END_BYTES: u64 = 96;
+/// From so many bytes of repeated bodies on, the file stores them once. Below that, it keeps the format of earlier releases.
+const SHARING_FROM: usize = 4 << 20;
 
 /// Estimated bytes in the append-only file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +44,13 @@ impl Store {
             (sum, sampled) = (Footprint { base: RECORD_BYTES + HOLDER_BYTES, to_drain: END_BYTES }, 1);
         }
         let jobs = self.jobs.len();
-        let others = self.memory.resident_body_bytes(jobs) + self.jobs.extras_bytes() + self.outcomes.bytes();
+        // Jobs whose records lie far apart still repeat their body.
+        let repeated = self.memory.repeated_body_bytes();
+        let repeated = repeated.min(SHARING_FROM).max(repeated / 8);
+        let others = self.memory.resident_body_bytes(jobs)
+            + repeated
+            + self.jobs.extras_bytes()
+            + self.outcomes.bytes();
         Footprint {
             base: (sum.base / sampled).saturating_mul(jobs as u64) + others as u64,
             to_drain: (sum.to_drain / sampled).saturating_mul(jobs as u64),
@@ -59,6 +67,10 @@ impl Store {
         // Each bound queue's job is in the log, and then in a base.
         let copy = 2 * (base + job.body.bytes().map_or(0, <[u8]>::len) as u64) + end;
         Footprint { base, to_drain: end + copies * copy }
+    }
+
+    pub(crate) fn are_bodies_worth_sharing(&self) -> bool {
+        self.memory.repeated_body_bytes() >= SHARING_FROM
     }
 
     /// Whether most memory holds something else than bodies, so that spilling cannot help.

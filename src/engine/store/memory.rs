@@ -103,9 +103,14 @@ impl Memory {
         }
     }
 
-    /// Bytes of the bodies in memory, if there are so many jobs. A shared body counts once for each of its jobs.
+    /// Bytes of the bodies in memory, if there are so many jobs.
     pub(super) fn resident_body_bytes(&self, jobs: usize) -> usize {
-        self.jobs.saturating_sub(jobs * Job::FIXED_BYTES) + self.shared_lengths
+        self.jobs.saturating_sub(jobs * Job::FIXED_BYTES) + self.shared_bodies.bytes()
+    }
+
+    /// What the bodies would take in addition if each job had its own.
+    pub(super) fn repeated_body_bytes(&self) -> usize {
+        self.shared_lengths.saturating_sub(self.shared_bodies.bytes())
     }
 
     pub(super) fn forget_jobs(&mut self) {

@@ -184,9 +184,12 @@ fn write_all_files(
     log: Origin,
     base: Origin,
 ) -> Result<(), Failure> {
+    let shares_bodies = engine.segments().are_bodies_worth_sharing();
+    rewriter.share_bodies(shares_bodies);
     rewriter.make_log(number, log)?;
     rewriter.begin(number, base)?;
-    let (mut walk, mut frames, mut bytes) = (Walk::Start, BaseFrames::new(base.salt), Vec::new());
+    let (mut walk, mut frames, mut bytes) =
+        (Walk::Start, BaseFrames::new(base.salt).sharing_bodies(shares_bodies), Vec::new());
     while walk != Walk::Done {
         walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, &mut bytes));
         rewriter.write(&bytes)?;

@@ -170,11 +170,13 @@ impl OpenFile {
         let mut header = [0; HEADER_LEN];
         log.file.read_exact_at(&mut header, 0).map_err(AofError::Io)?;
         let allows_references = FileHeader::allows_references(&header);
+        let mut journal = Journal::new(salt, size);
+        journal.share_bodies(FileHeader::shares_bodies(&header));
         let space = Space::new(files.clone());
         let disk = Disk::start(files, log, rewriter, policy, wake(waker)).map_err(AofError::Io)?;
         Ok(OpenFile {
             disk,
-            journal: Journal::new(salt, size),
+            journal,
             policy,
             submitted: Seq(0),
             sync_wanted: Seq(0),

@@ -58,6 +58,8 @@ pub(crate) struct Rewrite {
     base_salt: u64,
     /// Whether its files have the format in which records may refer to segments.
     pub(super) allows_references: bool,
+    /// Whether they have the format in which records share bodies.
+    shares_bodies: bool,
     began: UnixMillis,
     /// What the files took before.
     size_before: u64,
@@ -175,7 +177,7 @@ fn live_bytes(engine: &Engine) -> u64 {
 impl OpenFile {
     /// Begins a rewrite if one is wanted or due, and possible.
     fn consider_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
-        let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
+        let (size, live) = (self.size(), live_bytes(engine));
         let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
         // The log grows with the spilled bodies and the base does not, so growth alone would start one rewrite after another.
         let beside_segments = engine.segments().live_bytes().min(config.maxmemory.0.saturating_mul(2));
@@ -194,9 +196,18 @@ impl OpenFile {
             );
             rewrites.asked = true;
         }
-        if !rewrites.asked || now < rewrites.not_before {
-            return;
+        let shares_bodies = engine.segments().are_bodies_worth_sharing();
+        // Only a new log can have the format for that.
+        rewrites.asked |=
+            shares_bodies && !self.journal.shares_bodies() && percentage > 0 && self.failure.is_none();
+        if rewrites.asked && now >= rewrites.not_before {
+            self.begin_rewrite(config, engine, now);
         }
+    }
+
+    fn begin_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
+        let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
+        let (rewrites, shares_bodies) = (&mut self.rewrites, engine.segments().are_bodies_worth_sharing());
         // The switch that a failed rewrite has left waits for the old log. If that cannot be written, only a base ends it.
         let reuses_log = self.disk.is_switching();
         if reuses_log && self.failure.is_none() {
@@ -209,18 +220,19 @@ impl OpenFile {
         let number = rewrites.next_number - u64::from(reuses_log);
         rewrites.asked = false;
         self.space.corrected(engine.segments().footprint().base, false);
-        // Without segments the files return to the format that earlier releases read.
-        let allows_references = engine.segments().exist();
+        // Without segments and shared bodies the files return to the format that earlier releases read.
+        let allows_references = engine.segments().exist() || shares_bodies;
         self.allows_references &= allows_references;
-        self.disk.allow_references(allows_references);
+        self.disk.set_format(allows_references, shares_bodies);
         rewrites.running = Some(Rewrite {
             allows_references: if reuses_log { self.allows_references } else { allows_references },
+            shares_bodies,
             log_salt: log.salt,
             base_salt: base.salt,
             began: now,
             size_before: size,
             live_before: live,
-            walk: reuses_log.then(|| (Walk::Start, BaseFrames::new(base.salt))),
+            walk: reuses_log.then(|| (Walk::Start, BaseFrames::new(base.salt).sharing_bodies(shares_bodies))),
             bytes: Vec::new(),
             handed_over: 0,
             next_slice: Instant::now(),
@@ -243,8 +255,10 @@ impl OpenFile {
         self.disk.write(self.journal.buffer());
         self.disk.switch(log);
         self.journal.switch(running.log_salt, HEADER_LEN as u64);
+        self.journal.share_bodies(running.shares_bodies);
         self.allows_references = running.allows_references;
-        running.walk = Some((Walk::Start, BaseFrames::new(running.base_salt)));
+        running.walk =
+            Some((Walk::Start, BaseFrames::new(running.base_salt).sharing_bodies(running.shares_bodies)));
     }
 
     fn finished(&mut self, size: u64, live: u64, now: UnixMillis) {
