@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::body::JobBody;
 use super::input::{ClientId, LinkId, PeerLinkId};
 use super::reply::Reply;
-use crate::aof::{NewSegment, OwnerRecord, Record};
+use crate::aof::NewSegment;
 use crate::bus::internal::{Durability, End, Message};
 use crate::bus::{Features, NodesConf, Notice, Sibling};
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
