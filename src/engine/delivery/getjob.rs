@@ -452,7 +452,12 @@ impl Delivery {
     }
 
     fn continue_waiter(&mut self, store: &mut Store, slot: u32, out: &mut Effects) {
-        let Waiter { client, with, lease, next, .. } = self.unblock(store, slot);
+        let waiter = self.unblock(store, slot);
+        self.take_next_step(store, waiter, out);
+    }
+
+    fn take_next_step(&mut self, store: &mut Store, waiter: Waiter, out: &mut Effects) {
+        let Waiter { client, with, lease, next, .. } = waiter;
         match next.map(|next| *next) {
             None => out.reply(client, Reply::NoJob),
             Some(Next::Pattern(pattern)) => self.look_by_pattern(store, client, pattern, out),
@@ -506,6 +511,13 @@ impl Delivery {
             let mark = out.rows_mark();
             self.hand_out(store, name, 1, waiter.lease, out);
             let rows = out.rows_since(mark);
+            if rows.is_empty() {
+                // The jobs were set aside instead, such as those of an unreadable segment.
+                return match waiter.next {
+                    Some(_) => self.take_next_step(store, waiter, out),
+                    None => _ = self.join_lines(store, waiter, out),
+                };
+            }
             out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
         }
     }
