@@ -12,8 +12,10 @@ use crate::aof::{FileLayer, LogFile, Origin, Rewriter, SyncTask};
 pub(super) enum Errand {
     /// Make a log and begin the base that goes with it; the loop is told.
     Begin { number: u64, log: Origin, base: Origin, incremental_sync: bool },
-    /// Whether the records of the next files may refer to segments.
-    AllowReferences(bool),
+    /// Begin another base for a log that exists.
+    BeginAgain { number: u64, base: Origin },
+    /// Whether the records of the next files may refer to segments, and share bodies.
+    Format { allows_references: bool, shares_bodies: bool },
     /// Append frames to the base.
     Base(Vec<u8>),
     /// The base is whole.
@@ -36,7 +38,15 @@ pub(super) fn run<L: FileLayer>(
                 failed = begun.is_err();
                 shared.tell(begun.map_or_else(Event::Failed, Event::Begun));
             }
-            Errand::AllowReferences(allows) => rewriter.allow_references(allows),
+            Errand::BeginAgain { number, base } => {
+                let failure = rewriter.begin(number, base).err();
+                failed = failure.is_some();
+                failure.into_iter().for_each(|failure| shared.tell(Event::Failed(failure)));
+            }
+            Errand::Format { allows_references, shares_bodies } => {
+                rewriter.allow_references(allows_references);
+                rewriter.share_bodies(shares_bodies);
+            }
             Errand::Base(bytes) => {
                 shared.base_written(bytes.len());
                 if failed {

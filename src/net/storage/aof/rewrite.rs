@@ -1,10 +1,12 @@
 //! Rewriting the file while everything goes on: in slices between the other duties of the loop.
 
+use std::fs::File;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{OpenFile, origin};
 use crate::admin::AofFacts;
-use crate::aof::{BaseFrames, Failure, HEADER_LEN};
+use crate::aof::{BaseFrames, Failure, HEADER_LEN, LogFile, Seq, SyncPolicy};
 use crate::config::Configuration;
 use crate::disk::Event;
 use crate::engine::Walk;
@@ -24,6 +26,10 @@ const PIECE: usize = 256 << 10;
 const MAX_BACKLOG: usize = 8 << 20;
 /// Pause if the log of the last rewrite cannot be switched to yet.
 const SWITCH_PAUSE: Millis = Millis(50);
+/// Replies wait while the writer syncs the old log for a switch. So it is synced in the background first, until only so much is
+/// left, or so many times.
+const MOST_UNSYNCED: u64 = 256 << 10;
+const MOST_EARLY_SYNCS: u32 = 4;
 /// Pause after a rewrite that failed, and the longest.
 const FIRST_PAUSE: Millis = Millis(1000);
 const LONGEST_PAUSE: Millis = Millis(60_000);
@@ -58,15 +64,29 @@ pub(crate) struct Rewrite {
     base_salt: u64,
     /// Whether its files have the format in which records may refer to segments.
     pub(super) allows_references: bool,
+    /// Whether they have the format in which records share bodies.
+    shares_bodies: bool,
     began: UnixMillis,
     /// What the files took before.
     size_before: u64,
     /// The accounted bytes of the jobs at its start.
     live_before: u64,
+    next_log: Option<NextLog>,
     /// Nothing before the log is there to be switched to, and nothing when the walk is over.
     walk: Option<(Walk, BaseFrames)>,
     bytes: Vec<u8>,
+    /// How much of the base the helper has got.
+    handed_over: u64,
     next_slice: Instant,
+}
+
+/// A log that is made, and not in use yet.
+#[derive(Debug)]
+struct NextLog {
+    log: LogFile<Arc<File>>,
+    /// How far the log at hand is being synced, and how often that was done.
+    syncing_to: Seq,
+    syncs: u32,
 }
 
 impl Rewrites {
@@ -89,6 +109,16 @@ impl Rewrites {
     /// One is wanted, as soon as possible.
     pub(super) fn ask(&mut self) {
         self.asked = true;
+    }
+
+    /// The next one need not wait for the pause after a failure.
+    pub(super) fn end_pause(&mut self) {
+        self.not_before = UnixMillis(0);
+    }
+
+    /// The size of the unfinished base, with what is not written yet.
+    pub(super) fn handed_over(&self) -> u64 {
+        self.running.as_ref().map_or(0, |running| running.handed_over)
     }
 
     pub(super) fn is_asked(&self) -> bool {
@@ -163,7 +193,7 @@ fn live_bytes(engine: &Engine) -> u64 {
 impl OpenFile {
     /// Begins a rewrite if one is wanted or due, and possible.
     fn consider_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
-        let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
+        let (size, live) = (self.size(), live_bytes(engine));
         let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
         // The log grows with the spilled bodies and the base does not, so growth alone would start one rewrite after another.
         let beside_segments = engine.segments().live_bytes().min(config.maxmemory.0.saturating_mul(2));
@@ -182,40 +212,76 @@ impl OpenFile {
             );
             rewrites.asked = true;
         }
-        if !rewrites.asked || now < rewrites.not_before {
-            return;
+        let shares_bodies = engine.segments().are_bodies_worth_sharing();
+        // Only a new log can have the format for that.
+        rewrites.asked |=
+            shares_bodies && !self.journal.shares_bodies() && percentage > 0 && self.failure.is_none();
+        if rewrites.asked && now >= rewrites.not_before {
+            self.begin_rewrite(config, engine, now);
         }
-        if self.disk.is_switching() {
+    }
+
+    fn begin_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
+        let (size, live, node) = (self.size(), live_bytes(engine), engine.me());
+        let (rewrites, shares_bodies) = (&mut self.rewrites, engine.segments().are_bodies_worth_sharing());
+        // The switch that a failed rewrite has left waits for the old log. If that cannot be written, only a base ends it.
+        let reuses_log = self.disk.is_switching();
+        if reuses_log && self.failure.is_none() {
             rewrites.not_before = now + SWITCH_PAUSE;
             return;
         }
         let (Ok(log), Ok(base)) = (origin(node, now), origin(node, now)) else {
             return rewrites.failed(now);
         };
-        let number = rewrites.next_number;
+        let number = rewrites.next_number - u64::from(reuses_log);
         rewrites.asked = false;
-        // Without segments the files return to the format that earlier releases read.
-        let allows_references = engine.segments().exist();
+        self.space.corrected(engine.segments().footprint().base, false);
+        // Without segments and shared bodies the files return to the format that earlier releases read.
+        let allows_references = engine.segments().exist() || shares_bodies;
         self.allows_references &= allows_references;
-        self.disk.allow_references(allows_references);
+        self.disk.set_format(allows_references, shares_bodies);
         rewrites.running = Some(Rewrite {
-            allows_references,
+            allows_references: if reuses_log { self.allows_references } else { allows_references },
+            shares_bodies,
             log_salt: log.salt,
             base_salt: base.salt,
             began: now,
             size_before: size,
             live_before: live,
-            walk: None,
+            walk: reuses_log.then(|| (Walk::Start, BaseFrames::new(base.salt).sharing_bodies(shares_bodies))),
             bytes: Vec::new(),
+            handed_over: 0,
+            next_log: None,
             next_slice: Instant::now(),
         });
         let incremental = config.aof_rewrite_incremental_fsync && !config.no_appendfsync_on_rewrite;
-        self.disk.begin_rewrite(number, log, base, incremental);
+        if reuses_log {
+            self.disk.begin_base_again(number, base);
+        } else {
+            self.disk.begin_rewrite(number, log, base, incremental);
+        }
         tracing::debug!(number, "rewriting the append-only file");
     }
 
-    /// The new log is there: records go to it from here on, and the walk begins.
-    fn switch(&mut self, log: crate::aof::LogFile<<crate::disk::OsFiles as crate::aof::FileLayer>::File>) {
+    /// Switches to the next log once little of the one at hand remains to be synced.
+    fn approach_switch(&mut self) {
+        let Some(running) = &mut self.rewrites.running else { return };
+        let Some(mut next) = running.next_log.take() else { return };
+        self.disk.await_progress();
+        let (position, durable) = (self.journal.seq(), self.disk.durable());
+        let is_synced = durable >= next.syncing_to;
+        let is_near = position.0.saturating_sub(durable.0) <= MOST_UNSYNCED || next.syncs == MOST_EARLY_SYNCS;
+        if (is_synced && is_near) || self.policy == SyncPolicy::Always || self.failure.is_some() {
+            return self.switch(next.log);
+        }
+        if is_synced {
+            (next.syncing_to, next.syncs, self.sync_wanted) = (position, next.syncs + 1, position);
+        }
+        running.next_log = Some(next);
+    }
+
+    /// Records go to the new log from here on, and the walk begins.
+    fn switch(&mut self, log: LogFile<Arc<File>>) {
         let Some(running) = &mut self.rewrites.running else { return };
         self.rewrites.next_number = log.number + 1;
         self.earlier_bytes += self.journal.log_size();
@@ -223,14 +289,17 @@ impl OpenFile {
         self.disk.write(self.journal.buffer());
         self.disk.switch(log);
         self.journal.switch(running.log_salt, HEADER_LEN as u64);
+        self.journal.share_bodies(running.shares_bodies);
         self.allows_references = running.allows_references;
-        running.walk = Some((Walk::Start, BaseFrames::new(running.base_salt)));
+        running.walk =
+            Some((Walk::Start, BaseFrames::new(running.base_salt).sharing_bodies(running.shares_bodies)));
     }
 
     fn finished(&mut self, size: u64, live: u64, now: UnixMillis) {
         let Some(running) = self.rewrites.running.take() else { return };
         let took = now.since(running.began);
         self.earlier_bytes = size;
+        self.space.note_rewrite(size);
         (self.awaits_base, self.keeps_segments) = (false, false);
         let rewrites = &mut self.rewrites;
         rewrites.base_size = size + self.journal.log_size();
@@ -249,7 +318,8 @@ impl OpenFile {
     fn rewrite_failed(&mut self, failure: &Failure, now: UnixMillis) {
         tracing::error!(call = failure.call, reason = failure.reason, "Background AOF rewrite failed");
         self.rewrites.failed(now);
-        if !self.has_all_releases() || self.failure.is_some() {
+        // Without space, `space.rs` asks when a base fits.
+        if !self.has_all_releases() || (self.failure.is_some() && !self.is_out_of_space()) {
             self.rewrites.ask();
         }
     }
@@ -261,7 +331,11 @@ impl Storage {
         let Some(file) = &mut self.aof.file else { return false };
         for event in file.disk.events() {
             match event {
-                Event::Begun(log) => file.switch(log),
+                Event::Begun(log) => {
+                    if let Some(running) = &mut file.rewrites.running {
+                        running.next_log = Some(NextLog { log, syncing_to: Seq(0), syncs: 0 });
+                    }
+                }
                 Event::Finished(finished) => {
                     file.finished(finished.size, live_bytes(engine), now);
                     if file.once {
@@ -271,6 +345,7 @@ impl Storage {
                 Event::Failed(failure) => file.rewrite_failed(&failure, now),
             }
         }
+        file.approach_switch();
         false
     }
 
@@ -298,7 +373,7 @@ impl Storage {
             return Err(b"ERR Background append only file rewriting already in progress");
         }
         file.rewrites.ask();
-        file.rewrites.not_before = UnixMillis(0);
+        file.rewrites.end_pause();
         self.consider_rewrite(engine, config, now);
         Ok(())
     }
@@ -316,12 +391,14 @@ impl Storage {
             let bytes = &mut running.bytes;
             walk = engine.walk_entries(walk, SLOTS, |entry| frames.add_entry(entry, bytes));
             if bytes.len() >= PIECE {
+                running.handed_over += bytes.len() as u64;
                 file.disk.write_base(std::mem::take(bytes));
             }
         }
         running.next_slice = begin + begin.elapsed() * (SHARE + 1);
         if walk == Walk::Done {
             frames.end(&mut running.bytes);
+            running.handed_over += running.bytes.len() as u64;
             file.disk.write_base(std::mem::take(&mut running.bytes));
             file.disk.finish_rewrite();
         } else {

@@ -417,7 +417,7 @@ impl<'a> Model<'a> {
         }
         let by = self.settled(call);
         let was_delivered = job.deliveries.first().is_some_and(|delivery| delivery.at <= by);
-        // When a read fails, "the job is retried a second later without counting as a delivery".
+        // When a read fails, "jobs of that segment are then `retrying` until a background read of their body succeeds".
         let may_be_unread = self.timeline.during(job.born(), by).any(|fault| {
             fault.kind == Kind::ReadErrors && fault.affects(job.holders(by)) && fault.overlaps(call.sent, by)
         });
