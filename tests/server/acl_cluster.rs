@@ -126,15 +126,13 @@ fn the_id_of_a_job_of_others_is_worth_nothing_at_a_node_without_a_copy() {
         assert_eq!(tenant.run(&format!("{command} {job}")), Value::Int(0), "{command}");
     }
     assert!(text(&tenant.run(&format!("ACKJOB {job} THEN ADDJOB mine.b x 0"))).starts_with("NOJOB"));
+    let unknown = all_text(&tenant.run(&format!("WAITJOB TIMEOUT 10s {job}")));
+    assert!(unknown.contains("unknown"), "{unknown}");
+    assert!(!all_text(&tenant.run(&format!("WAITJOB TIMEOUT 1s {own}"))).contains("unknown"));
     wait_until_heard(&other, &holder, "mark");
     assert_eq!(operator.run(&format!("ACKJOB {job} RESULT hidden")), Value::Int(1), "it was still there");
     assert_eq!(operator.run(&format!("ACKJOB {own} RESULT shown")), Value::Int(1));
-    // Once the trace has come to this node, the node knows whose it is.
-    wait_until("the trace has come", || {
-        let reply = tenant.run(&format!("WAITJOB {job}"));
-        assert!(!all_text(&reply).contains("hidden"));
-        is_denied(&reply)
-    });
+    assert_eq!(all_text(&tenant.run(&format!("WAITJOB {job}"))), unknown);
     wait_until("its own result comes", || all_text(&tenant.run(&format!("WAITJOB {own}"))).contains("shown"));
 }
 

@@ -106,3 +106,24 @@ fn each_request_on_a_connection_runs_as_its_own_user() {
     operator.run("ACL SETUSER tenant off");
     assert_eq!(http.get_with("/qlen/mine.a", &bearer("tenant")).code, 401);
 }
+
+#[test]
+fn denied_requests_are_in_the_acl_log_without_passwords_or_arguments() {
+    let (http, mut operator, _) = start();
+    assert_eq!(http.get_with("/addjob/q/hidden/0", "Authorization: Bearer viewer:hidden\r\n").code, 401);
+    assert_eq!(http.get_with("/api/queues", "Authorization: Bearer hidden:hidden\r\n").code, 401);
+    assert_eq!(http.get_with("/metrics", TENANT).code, 403);
+    let mut log = String::new();
+    crate::tools::wait_until("the last one is logged", || {
+        let Value::Array(entries) = operator.run("ACL LOG") else { panic!("ACL LOG gives a list") };
+        log = entries.iter().map(crate::acl::all_text).collect();
+        log.contains("/metrics")
+    });
+    for entry in [
+        "reason auth context toplevel object /addjob username viewer",
+        "reason auth context toplevel object /api/queues username default",
+        "reason command context toplevel object /metrics username tenant",
+    ] {
+        assert!(log.contains(entry) && !log.contains("hidden"), "{entry}: {log}");
+    }
+}

@@ -66,3 +66,10 @@ fn a_replay_into_a_large_topic_adds_jobs_one_by_one() {
     }
     assert!(arrived_at_once(&mut client, "REPLAY q INTO news") <= 8);
 }
+
+#[test]
+fn schedules_for_a_large_topic_add_their_jobs_one_by_one() {
+    let (_server, mut client) = with_topic();
+    all_succeed(&mut client, 0..TIMES, "CRON SET c# EVERY 1s QUEUE news BODY x");
+    assert!(arrived_at_once(&mut client, "PING") <= 8);
+}

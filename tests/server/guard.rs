@@ -140,4 +140,10 @@ fn a_server_that_nobody_has_opened_serves_its_own_machine_only() {
     drop(server);
     let bound = launch(dir.path(), args("--bind * -::*"));
     assert_eq!(answer(&bound), "+PONG\r\n+OK\r\n", "and so does an address");
+    drop(bound);
+    std::fs::write(dir.path().join("users.acl"), "").expect("it can be written");
+    let without_users = launch(dir.path(), args("--bind * -::* --aclfile users.acl"));
+    assert!(answer(&without_users).starts_with("-DENIED This server takes clients of its own machine only"));
+    assert_eq!(without_users.connect().run("ACL SETUSER default >sekret"), Value::ok());
+    assert!(answer(&without_users).starts_with("-NOAUTH"));
 }

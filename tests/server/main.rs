@@ -8,6 +8,7 @@ use testkit::{budget, support};
 
 mod tools;
 
+mod access;
 mod acl;
 mod acl_categories;
 mod acl_cluster;
