@@ -26,8 +26,8 @@ use crate::types::{Millis, PolicyRow, UnixMillis, text};
 const RETRY: Millis = Millis(1000);
 /// So many bytes of changes may follow a table, however small it is.
 const MIN_CHANGES: u64 = 256 << 10;
-/// The length from which a file is large.
-const LARGE: u64 = 2 * MIN_CHANGES;
+/// The length from which a file is large: about a thousand rows, which is what one turn may format.
+const LARGE: u64 = MIN_CHANGES / 2;
 
 /// The node table's file. Exactly one process has it at a time.
 #[derive(Debug)]
@@ -179,7 +179,7 @@ impl NodesFile {
     fn store(&mut self, changes: &NodesConf, engine: &Engine, now: UnixMillis) -> io::Result<()> {
         let is_due = self.len - self.table_len > self.table_len.max(MIN_CHANGES);
         let is_valid = self.retry_at.is_none() && self.replacements == engine.stored().replacements();
-        let is_kept = is_valid && (self.len >= LARGE || (!is_due && changes.nodes.is_empty()));
+        let is_kept = is_valid && (self.len >= LARGE || changes.nodes.is_empty());
         if !is_kept || self.append(&changes.policies).is_err() {
             return self.save(engine, now);
         }
