@@ -10,6 +10,9 @@ use crate::types::{Args, BodyArg, Span};
 
 /// Most bytes of the name of a schedule.
 const MAX_NAME: usize = 255;
+/// A longer CRON SET is refused unparsed. Options may repeat, so this is well above [`Schedule::MAX_LEN`].
+const MAX_REQUEST_BYTES: usize = 4 * Schedule::MAX_LEN;
+const MAX_WORDS: usize = 1024;
 
 const FORM: CommandError = CommandError::Cron(
     "ERR CRON takes SET name \"0 9 * * mon-fri\" [TZ place] QUEUE queue BODY body [MISSED skip|one|all] \
@@ -98,7 +101,7 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
             Some(Follows::Value) | None => 2,
         };
         in_attributes = follows.map_or(in_attributes, |follows| follows == Follows::Pairs);
-        of_job.extend(args.iter().skip(at).take(words).map(<[u8]>::to_vec));
+        of_job.extend((at..at + words).filter_map(|at| args.get(at)).map(<[u8]>::to_vec));
         at += words;
     }
     (own, of_job)
@@ -108,6 +111,9 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
 fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.at(2).is_empty() || args.at(2).len() > MAX_NAME {
         return Err(NAME);
+    }
+    if args.len() > MAX_WORDS || args.iter().map(<[u8]>::len).sum::<usize>() > MAX_REQUEST_BYTES {
+        return Err(TOO_LONG);
     }
     let text = |at: usize| String::from_utf8_lossy(args.get(at).unwrap_or_default()).into_owned();
     let is_every = args.at(3).eq_ignore_ascii_case(b"EVERY");

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
+use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::{AddUnique, OnceAdded, Unique};
 use crate::engine::api::schedule::definition::{Missed, Schedule};
@@ -140,9 +141,10 @@ impl Schedules {
         out: &mut Effects,
     ) {
         const SCHEDULES_PER_ADVANCE: usize = 100;
+        let began = store.rt.effort;
         for _ in 0..SCHEDULES_PER_ADVANCE {
             match self.times.first() {
-                Some((at, name)) if *at <= store.rt.now => {
+                Some((at, name)) if *at <= store.rt.now && !store.rt.effort.is_spent_since(began) => {
                     let name = name.clone();
                     self.attend_to_schedule(store, replicator, searches, &name, out);
                 }
@@ -196,6 +198,8 @@ impl Schedules {
         let Some(Known { schedule, .. }) = known_schedule(store, name) else { return };
         let Some(Plan { timing, .. }) = self.plans.get(name) else { return };
         let mut job = schedule.job(COPIES_TIME);
+        // The job may be made later in this step, or when other nodes answer, so its fan-out is charged in advance.
+        store.rt.effort.add_jobs(store.queues.policies.binding_bytes(job.queue) / Binding::bytes_for(b""));
         let date = timing.text_of(time);
         // If there are too many attributes, those of the schedule count more.
         set_attribute(&mut job.extras, b"schedule", name);
