@@ -9,7 +9,7 @@ use crate::command::internal::{COMMANDS, CommandSpec, lookup};
 #[derive(Debug)]
 pub(crate) struct Form {
     /// As rules write it: `config|get`, or `config`.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     pub(super) spec: &'static CommandSpec,
     pub(super) subcommand: Option<&'static str>,
     pub(super) categories: &'static [&'static str],

@@ -50,7 +50,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Key(KeyRequest::Cancel { queue, .. }) => see(Need::Queue(queue, Right::Write)),
         Request::GetJob(get) => get.queues.iter().for_each(|queue| see(Need::Queue(queue, Right::Read))),
         Request::GetByPattern(get) => see(Need::Queue(get.pattern, Right::Read)),
-        Request::WaitJob(wait) => jobs(&wait.ids, Right::Read),
+        Request::WaitJob(wait, ..) => jobs(&wait.ids, Right::Read),
         Request::AckJob { ids, .. }
         | Request::FastAck { ids }
         | Request::DelJob { ids }
@@ -69,12 +69,12 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::Pause { queue, change: None, broadcast: false } => see(Need::Queue(queue, Right::Read)),
         Request::Pause { queue, .. } | Request::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
         Request::QConf(request) => needs_of_qconf(request, see),
-        Request::Move { from, what } => {
+        Request::Move { from, what, .. } => {
             see(Need::Queue(from, Right::Both));
             moved_into(what).into_iter().for_each(see);
         }
         Request::ReadKept(read) => see(Need::Queue(read.queue, Right::Read)),
-        Request::Replay { queue, what } => {
+        Request::Replay { queue, what, .. } => {
             see(Need::Queue(queue, Right::Both));
             if let ReplayJobs::Start { into: Some(into), .. } = &**what {
                 see(Need::Queue(into, Right::Write));

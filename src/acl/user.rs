@@ -7,6 +7,7 @@ use sha2::{Digest as _, Sha256};
 use super::command_set::{CommandSet, Form};
 use super::touch::{Need, Right, shell_needs};
 use crate::command::internal::{CommandSpec, Runs, ShellCommand};
+use crate::engine::internal::Restriction;
 use crate::types::{Args, JobId, glob};
 
 /// A user and what it may do.
@@ -190,6 +191,15 @@ impl User {
             one => has(one),
         };
         if may { Ok(()) } else { Err(Denied::Queue(queue.to_vec())) }
+    }
+
+    /// What the engine checks the user's background work against.
+    pub(crate) fn restriction(&self) -> Restriction {
+        let writable = self.queues.iter().filter(|rule| rule.gives(Right::Write));
+        Restriction {
+            user: self.name.as_slice().into(),
+            writable: writable.map(|rule| rule.pattern.as_slice().into()).collect(),
+        }
     }
 
     /// Whether it has all rights to all queues.

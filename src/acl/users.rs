@@ -193,6 +193,27 @@ impl Users {
         Users { users: known.collect(), log: VecDeque::new() }
     }
 
+    /// The table of these users.
+    pub(crate) fn of(users: Vec<Arc<User>>) -> Users {
+        let mut table = Users::default();
+        table.users.extend(users.into_iter().map(|user| (user.name().to_vec(), user)));
+        table
+    }
+
+    /// Makes one user what it is in another table.
+    pub(crate) fn copy_user(&mut self, name: &[u8], from: &Users) {
+        match from.get(name) {
+            Some(user) => self.users.insert(name.to_vec(), Arc::clone(user)),
+            None => self.users.remove(name),
+        };
+    }
+
+    /// Whether a file has only blank lines and comments.
+    pub(crate) fn is_empty_file(file: &[u8]) -> bool {
+        let is_blank = |line: &[u8]| matches!(line.trim_ascii_start(), [] | [b'#', ..]);
+        plain_text(file).is_ok_and(|file| text::lines(&file).all(is_blank))
+    }
+
     /// Takes the users that these rules describe instead of those that there are.
     pub fn adopt(&mut self, rules: &UserRules) {
         self.users = Users::default().users;

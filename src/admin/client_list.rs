@@ -66,6 +66,13 @@ pub struct ClientFlags {
 }
 
 impl ClientLine<'_> {
+    /// Appends the line with the connection's user as its last field.
+    pub(crate) fn write_with_user(&self, user: &[u8], out: &mut Vec<u8>) {
+        self.write(out);
+        out.pop();
+        writeln!(out, " user={}", String::from_utf8_lossy(user)).expect("a Vec takes everything");
+    }
+
     /// Appends the line with its line feed. Fields that RC1 does not have stand at the end.
     pub fn write(&self, out: &mut Vec<u8>) {
         let ClientLine { id, fd, age, idle, flags, qbuf, qbuf_free, obl, oll, omem, resp, .. } = self;
@@ -122,6 +129,7 @@ pub enum Kill<'a> {
 pub struct KillFilter<'a> {
     id: Option<u64>,
     addr: Option<&'a [u8]>,
+    user: Option<&'a [u8]>,
     spare_caller: bool,
 }
 
@@ -147,7 +155,7 @@ impl<'a> Kill<'a> {
         {
             return Ok(Kill::Address(addr));
         }
-        let mut filter = KillFilter { id: None, addr: None, spare_caller: true };
+        let mut filter = KillFilter { id: None, addr: None, user: None, spare_caller: true };
         if words.len() == 0 {
             return Err(KillError::Syntax);
         }
@@ -157,13 +165,27 @@ impl<'a> Kill<'a> {
         Ok(Kill::Matching(filter))
     }
 
-    /// Whether the client with this ID and address is meant.
+    /// The user that the USER filter names.
+    pub(crate) fn user(&self) -> Option<&'a [u8]> {
+        match self {
+            Kill::Address(_) => None,
+            Kill::Matching(filter) => filter.user,
+        }
+    }
+
+    /// Whether the client with this ID and address is meant, if it is the default user's.
     pub fn matches(&self, id: u64, addr: &str, caller_id: u64) -> bool {
+        self.matches_client(id, addr, b"default", caller_id)
+    }
+
+    /// Whether the client with this ID, address and user is meant.
+    pub(crate) fn matches_client(&self, id: u64, addr: &str, user: &[u8], caller_id: u64) -> bool {
         match self {
             Kill::Address(wanted) => *wanted == addr.as_bytes(),
             Kill::Matching(filter) => {
                 filter.id.is_none_or(|wanted| wanted == id)
                     && filter.addr.is_none_or(|wanted| wanted == addr.as_bytes())
+                    && filter.user.is_none_or(|wanted| wanted == user)
                     && !(filter.spare_caller && id == caller_id)
             }
         }
@@ -188,6 +210,7 @@ impl<'a> KillFilter<'a> {
                 self.id = Some(id as u64).filter(|id| *id != 0);
             }
             b"addr" => self.addr = Some(value),
+            b"user" => self.user = Some(value),
             b"type" if value.eq_ignore_ascii_case(b"normal") => {}
             b"type" => return Err(KillError::UnknownType(value)),
             b"skipme" if value.eq_ignore_ascii_case(b"yes") => self.spare_caller = true,
@@ -314,7 +337,7 @@ mod tests {
         ] {
             assert_eq!(killed(command), Ok(ids), "{command}");
         }
-        let filter = KillFilter { id: None, addr: None, spare_caller: true };
+        let filter = KillFilter { id: None, addr: None, user: None, spare_caller: true };
         assert_eq!(Kill::Matching(filter).answer(2), Value::Int(2));
     }
 
@@ -323,7 +346,7 @@ mod tests {
         for (command, error) in [
             ("client kill", "ERR syntax error"),
             ("client kill id 2 type", "ERR syntax error"),
-            ("client kill user x", "ERR syntax error"),
+            ("client kill color x", "ERR syntax error"),
             ("client kill skipme perhaps", "ERR syntax error"),
             ("client kill id x", "ERR value is not an integer or out of range"),
             ("client kill id x type", "ERR value is not an integer or out of range"),

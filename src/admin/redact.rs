@@ -33,6 +33,13 @@ where
 /// Parameters whose values nobody may see.
 const SECRET_PARAMETERS: [&[u8]; 2] = [b"requirepass", b"cluster-secret"];
 
+/// The subcommands of ACL whose arguments are no secrets. Any other may be a misspelled SETUSER.
+const OPEN_ACL_WORDS: [&[u8]; 5] = [b"getuser", b"deluser", b"cat", b"log", b"genpass"];
+
+fn is_among(arg: &[u8], words: &[&[u8]]) -> bool {
+    words.iter().any(|word| arg.eq_ignore_ascii_case(word))
+}
+
 /// What the next argument is.
 #[derive(Clone, Copy)]
 enum Next {
@@ -65,13 +72,12 @@ fn look(expected: Next, arg: &[u8]) -> (bool, Next) {
         Next::HelloPassword => (false, Next::HelloOption),
         Next::AclWord if arg.eq_ignore_ascii_case(b"setuser") => (true, Next::AclUser),
         Next::AclWord if arg.eq_ignore_ascii_case(b"dryrun") => (true, Next::AclUser),
-        Next::AclWord => (true, Next::Open),
+        Next::AclWord if is_among(arg, &OPEN_ACL_WORDS) => (true, Next::Open),
         Next::AclUser => (true, Next::Secrets),
         Next::ConfigWord if arg.eq_ignore_ascii_case(b"set") => (true, Next::ConfigSetWord),
-        Next::ConfigWord => (true, Next::Open),
-        Next::ConfigSetWord if SECRET_PARAMETERS.iter().any(|name| arg.eq_ignore_ascii_case(name)) => {
-            (true, Next::Secrets)
-        }
+        Next::ConfigWord if arg.eq_ignore_ascii_case(b"get") => (true, Next::Open),
+        Next::AclWord | Next::ConfigWord => (true, Next::Secrets),
+        Next::ConfigSetWord if is_among(arg, &SECRET_PARAMETERS) => (true, Next::Secrets),
         Next::ConfigSetWord => (true, Next::ConfigSetWord),
     }
 }

@@ -247,7 +247,7 @@ fn parse_waitjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if !ids.iter().all(JobId::is_well_shaped) {
         return Err(CommandError::BadJobId);
     }
-    Ok(Request::WaitJob(WaitJob { ids, any, timeout }))
+    Ok(Request::WaitJob(WaitJob { ids, any, timeout }, Default::default()))
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let len = args.len();
     if len == 3 && (is(2, "state") || is(2, "stop")) {
         let what = if is(2, "state") { MoveJobs::State } else { MoveJobs::Stop };
-        return Ok(Request::Move { from: args.into_arg(1), what });
+        return Ok(Request::Move { from: args.into_arg(1), what, restriction: None });
     }
     let names_target = len > 2 && !is(2, "count") && !is(2, "rate") && !is(2, "where");
     let (mut count, mut rate, mut filter) = (u64::MAX, 0, None);
@@ -110,7 +110,7 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut queues = args.list_from(1).iter();
     let from = queues.next().unwrap_or_default();
     let to = queues.next().filter(|_| names_target);
-    Ok(Request::Move { from, what: MoveJobs::Start { to, count, rate, filter } })
+    Ok(Request::Move { from, what: MoveJobs::Start { to, count, rate, filter }, restriction: None })
 }
 
 fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {

@@ -83,7 +83,7 @@ fn show(request: &Request<'_>) -> String {
         Request::AckJob { ids, result: Some(result) } => {
             format!("AckJob {{ ids: {}, result: {} }}", list(ids), text(result))
         }
-        Request::WaitJob(wait) => {
+        Request::WaitJob(wait, _) => {
             format!("WaitJob {{ ids: {}, any: {}, timeout: {:?} }}", list(&wait.ids), wait.any, wait.timeout)
         }
         Request::FastAck { ids } => format!("FastAck {{ ids: {} }}", list(ids)),
@@ -126,13 +126,13 @@ fn show(request: &Request<'_>) -> String {
             format!("{order:?} {queue} {state} {:?}", String::from_utf8_lossy(&search.text))
         }
         Request::AskPiece(asked) => format!("{asked:?}"),
-        Request::Move { from, what: MoveJobs::Start { to, count, rate, filter: None } } => {
+        Request::Move { from, what: MoveJobs::Start { to, count, rate, filter: None }, .. } => {
             format!("Move {} to {} {count} {rate}", text(from), to.map_or("where it was".to_owned(), text))
         }
-        Request::Move { from, what } => format!("Move {} {what:?}", text(from)),
+        Request::Move { from, what, .. } => format!("Move {} {what:?}", text(from)),
         Request::GetByPattern(request) => format!("{request:?}"),
         Request::ReadKept(request) => format!("{request:?}"),
-        Request::Replay { queue, what } => format!("Replay {} {what:?}", text(queue)),
+        Request::Replay { queue, what, .. } => format!("Replay {} {what:?}", text(queue)),
         Request::Topic(TopicRequest::Bind { topic, queue, filter }) => {
             let filter = filter.as_ref().map(|filter| String::from_utf8_lossy(filter.text()));
             format!("Bind {{ topic: {}, queue: {}, filter: {filter:?} }}", text(topic), text(queue))

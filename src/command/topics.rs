@@ -204,7 +204,7 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             word if word.eq_ignore_ascii_case(b"STOP") => ReplayJobs::Stop,
             _ => return Err(CommandError::Syntax),
         };
-        return Ok(Request::Replay { queue: args.into_arg(1), what: Box::new(what) });
+        return Ok(Request::Replay { queue: args.into_arg(1), what: Box::new(what), restriction: None });
     }
     let mut options = EVERYTHING;
     options::parse(&RANGE_OPTIONS[1..], &args, 2, &mut options, options::refuse)?;
@@ -212,7 +212,7 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let list = args.list_from(0);
     let word = |at: usize| list.iter().nth(at);
     let what = ReplayJobs::Start { from, to, into: into.and_then(word), filter, name: name.and_then(word) };
-    Ok(Request::Replay { queue: word(1).unwrap_or_default(), what: Box::new(what) })
+    Ok(Request::Replay { queue: word(1).unwrap_or_default(), what: Box::new(what), restriction: None })
 }
 
 #[cfg(test)]

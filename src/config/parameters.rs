@@ -79,7 +79,7 @@ parameters! {
         /// It overrides the environment variable DISQUE_REQUIREPASS, which overrides requirepass.
         RequirePassFile = "requirepass-file", requirepass_file: Option<PathBuf> = None, AtStart;
 
-        /// A file of users. It must exist, but may be empty.
+        /// A file of users. It must exist. While it is empty and nothing restricts access, protected-mode ignores bind.
         /// ACL SAVE writes it, ACL LOAD reads it, and startup applies edited lines.
         AclFile = "aclfile", aclfile: Option<PathBuf> = None, AtStart;
     }

@@ -53,7 +53,7 @@ impl<'a> Stored<'a> {
         self.0.users_in_file()
     }
 
-    /// Whether there is room for these users. There is always room to remove one.
+    /// Whether there is room for these users. There is always room to remove one or to switch it off.
     pub fn has_room_for_users(self, users: &UserRules) -> bool {
         self.0.has_room_for_users(users)
     }
@@ -64,6 +64,7 @@ impl<'a> Stored<'a> {
 pub(crate) struct RowWalk {
     policies: Cursor,
     users: Cursor,
+    users_in_file: Option<Box<[u8]>>,
 }
 
 impl RowWalk {
@@ -71,5 +72,6 @@ impl RowWalk {
     pub(crate) fn go_on(&mut self, Stored(store): Stored<'_>, mut visit: impl FnMut(RowRef<'_>)) -> bool {
         store.queues.policies.visit_piece(&mut self.policies, &mut visit)
             || store.users.visit_piece(&mut self.users, &mut visit)
+            || store.users.visit_piece_of_file(&mut self.users_in_file, &mut visit)
     }
 }

@@ -4,6 +4,7 @@ use crate::aof::{Entry, Record};
 use crate::bus::NodesConf;
 use crate::bus::internal::Message;
 use crate::engine::admission::unique::KeyTotals;
+use crate::engine::api::input::ChangedUser;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
 use crate::engine::api::request::Request;
 use crate::engine::features::query::dashboard;
@@ -16,7 +17,6 @@ use crate::engine::segments::{Segments, SegmentsMut};
 use crate::engine::store::Store;
 use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::{MemoryLevel, MemoryUse};
-use crate::engine::store::policy::users::ChangedUser;
 use crate::engine::store::queue::Queue;
 use crate::engine::stored::Stored;
 use crate::types::extras::ENDED_IN;
@@ -251,6 +251,12 @@ impl PolicyView<'_> {
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
         qconf::bytes_stored_by(self.0, request)
             .is_none_or(|bytes| self.0.queues.policies.has_share_for(bytes, is_own))
+    }
+
+    /// Whether a new binding would let `idle-delete` remove the queue with its jobs.
+    pub(crate) fn exposes_to_idle_delete(&self, topic: &[u8], queue: &[u8]) -> bool {
+        let policies = &self.0.queues.policies;
+        !policies.told(queue).idle_delete.is_zero() && !policies.is_bound(topic, queue)
     }
 
     /// The queue of the schedule with this name.

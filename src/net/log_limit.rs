@@ -14,6 +14,7 @@ pub(crate) enum Said {
     NoBus,
     OtherProtocol,
     WrongPassword,
+    HttpDenied,
     ClientMemory,
     Denied,
     OtherCluster,

@@ -82,7 +82,7 @@ released_enum! {
         /// GETJOB … FROM PATTERN.
         GetByPattern(value: Box<GetByPattern<'a>>),
         /// WAITJOB.
-        WaitJob(value: WaitJob<'a>),
+        WaitJob(value: WaitJob<'a>; Default::default()),
         /// ACKJOB, NACK or WORKING with TOKEN.
         Fenced(value: Box<Fenced<'a>>; None; Attempt::Counted),
         /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
@@ -120,7 +120,7 @@ released_enum! {
         /// QREAD: jobs that are over and were kept.
         ReadKept(value: Box<ReadKept<'a>>),
         /// REPLAY: they are delivered again.
-        Replay { queue: &'a [u8], what: Box<ReplayJobs<'a>> },
+        Replay { queue: &'a [u8], what: Box<ReplayJobs<'a>>; restriction: None },
         /// QBIND, QUNBIND and QBINDINGS.
         Topic(value: TopicRequest<'a>),
         /// No command: the web page looks through what one node knows. See `features/query/dashboard.rs`.
@@ -128,7 +128,7 @@ released_enum! {
         /// ENQUEUE IN, CANCEL IN: something is done to all jobs that are looked for, on all nodes.
         Order { order: Order, search: Box<JobSearch<'static>> },
         /// MOVE: jobs go to another queue.
-        Move { from: &'a [u8], what: MoveJobs<'a> },
+        Move { from: &'a [u8], what: MoveJobs<'a>; restriction: None },
         /// QPURGE: ends all jobs of a queue that exist now, on all nodes.
         QPurge { queue: &'a [u8], filter: Option<Box<Filter>> },
         /// CANCEL: ends jobs that nobody is to work on any more, on all nodes.

@@ -141,6 +141,8 @@ pub enum Control {
     },
     /// An operator has changed users on this node.
     Users(Box<UsersChange>),
+    /// The node has written its file of users, which now has these rules for these users, or lacks them.
+    UsersInFile(Vec<ChangedUser>),
     /// Whether only nodes that know the cluster's secret are heard. Only then do nodes tell each other their users.
     BusClosed(bool),
     /// New settings are in force.
@@ -176,6 +178,9 @@ pub enum Persistence {
     /// Records for a file that stays in use.
     On,
 }
+
+/// The name of a user, and its rules unless it was removed.
+pub type ChangedUser = (Box<[u8]>, Option<Box<[u8]>>);
 
 /// The rules of users, by their names.
 pub type UserRules = BTreeMap<Box<[u8]>, Box<[u8]>>;

@@ -1,9 +1,11 @@
 //! What a client may ask of the engine: typed, checked for form, not yet for sense.
 
 pub(crate) mod fenced;
+pub(crate) mod restriction;
 pub(crate) mod states;
 pub(crate) mod topics;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::{NonZeroU16, NonZeroU64};
 
@@ -12,6 +14,7 @@ use super::schedule::CronRequest;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
+pub use restriction::Restriction;
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{GetByPattern, ReadKept, ReplayJobs, TopicRequest};
 
@@ -32,8 +35,8 @@ pub enum Request<'a> {
     GetJob(GetJob<'a>),
     /// GETJOB … FROM PATTERN.
     GetByPattern(Box<GetByPattern<'a>>),
-    /// WAITJOB.
-    WaitJob(WaitJob<'a>),
+    /// WAITJOB, and those of its jobs that the client may not see. They are treated as if no node knew them.
+    WaitJob(WaitJob<'a>, BTreeSet<JobId>),
     /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
     Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.
@@ -130,6 +133,8 @@ pub enum Request<'a> {
         queue: &'a [u8],
         /// What to do.
         what: Box<ReplayJobs<'a>>,
+        /// `None` for a user of all queues.
+        restriction: Option<Box<Restriction>>,
     },
     /// QBIND, QUNBIND and QBINDINGS.
     Topic(TopicRequest<'a>),
@@ -148,6 +153,8 @@ pub enum Request<'a> {
         from: &'a [u8],
         /// What to do.
         what: MoveJobs<'a>,
+        /// `None` for a user of all queues.
+        restriction: Option<Box<Restriction>>,
     },
     /// QPURGE: ends all jobs of a queue that exist now, on all nodes.
     QPurge {

@@ -17,6 +17,7 @@ pub(crate) mod query;
 mod replacing;
 pub(crate) mod retry;
 pub(crate) mod schedules;
+mod task_limit;
 pub(crate) mod timers;
 pub(crate) mod topics;
 pub(crate) mod waitjob;

@@ -39,6 +39,8 @@ struct Answers {
     unanswered: u8,
     /// A holder has answered the last question.
     is_held: bool,
+    /// The client may not see the job. Nobody is asked, and it becomes unknown as late as one that does not exist.
+    is_hidden: bool,
 }
 
 /// A client that waits.
@@ -112,6 +114,7 @@ impl EndWaits {
         store: &mut Store,
         client: ClientId,
         request: &WaitJob<'_>,
+        hidden: &BTreeSet<JobId>,
         out: &mut Effects,
     ) {
         let ids: Vec<JobId> = request.ids.iter().filter_map(|text| JobId::parse(text).ok()).collect();
@@ -119,10 +122,11 @@ impl EndWaits {
         store.rt.blocked.insert_until(client, WaitsFor::Outcomes, deadline);
         store.rt.work_by(deadline);
         store.memory.waiters += ids.len() * JOB_BYTES;
-        for id in &ids {
+        for id in ids.iter().filter(|id| !hidden.contains(id)) {
             store.outcomes.watch(*id, client);
         }
-        let (open, now) = (ids.iter().map(|id| (*id, Answers::default())).collect(), store.rt.now);
+        let answers = |id| Answers { is_hidden: hidden.contains(id), ..Answers::default() };
+        let (open, now) = (ids.iter().map(|id| (*id, answers(id))).collect(), store.rt.now);
         let wait = Wait {
             ids,
             open,
@@ -160,7 +164,8 @@ impl EndWaits {
         let (mut polled, mut ended, mut closed) = (0, Vec::new(), Vec::new());
         for (id, answers) in wait.open.range_mut(rest).take(most) {
             (polled, wait.polled_to) = (polled + 1, Some(*id));
-            match end_of(store, *id) {
+            let end = if answers.is_hidden { JobEnd::Unknown } else { end_of(store, *id) };
+            match end {
                 JobEnd::Open => {}
                 JobEnd::Ended(_) => ended.push(*id),
                 JobEnd::Unknown if store.nodes.is_alone() || answers.unanswered >= MOST_UNANSWERED => {
@@ -170,9 +175,11 @@ impl EndWaits {
                 JobEnd::Unknown => {
                     let unanswered =
                         if may_be_held_out_of_reach(store, id) { 0 } else { answers.unanswered + 1 };
-                    *answers = Answers { unanswered, is_held: false };
-                    wait.asked += 1;
-                    outcome::ask_for_end(store, *id, out);
+                    *answers = Answers { unanswered, is_held: false, ..*answers };
+                    if !answers.is_hidden {
+                        wait.asked += 1;
+                        outcome::ask_for_end(store, *id, out);
+                    }
                 }
             }
         }
@@ -245,7 +252,7 @@ impl EndWaits {
     pub(crate) fn job_is_open(&mut self, store: &mut Store, id: JobId) {
         for client in store.outcomes.watchers_of(id) {
             if let Some(answers) = self.by_client.get_mut(&client).and_then(|wait| wait.open.get_mut(&id)) {
-                *answers = Answers { unanswered: 0, is_held: true };
+                *answers = Answers { unanswered: 0, is_held: true, ..*answers };
             }
         }
     }
@@ -254,7 +261,8 @@ impl EndWaits {
     pub(crate) fn answer_wait(&mut self, store: &mut Store, client: ClientId, out: &mut Effects) {
         let Some(wait) = self.by_client.get_mut(&client) else { return };
         // Jobs that have ended in this step may not have been reported yet.
-        for id in wait.open.keys().copied().collect::<Vec<_>>() {
+        let visible = wait.open.iter().filter(|(_, answers)| !answers.is_hidden);
+        for id in visible.map(|(id, _)| *id).collect::<Vec<_>>() {
             wait.note_end(store, &mut self.results, id);
         }
         let outcome = |id: &JobId| wait.ended.contains(id).then(|| &self.results[id].0);

@@ -213,6 +213,7 @@ impl Engine {
             Input::Control(Control::ShellMemory(bytes)) => self.store.memory.shell = bytes,
             Input::Control(Control::Persist(persistence)) => self.store.set_persistent(persistence),
             Input::Control(Control::Users(change)) => self.store.change_users(*change, out),
+            Input::Control(Control::UsersInFile(users)) => self.store.note_users_in_file(users),
             Input::Control(Control::BusClosed(is_closed)) => self.store.users.are_shared = is_closed,
             Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.store, out),
             Input::Control(Control::DiskFailing(fails)) => {
@@ -231,8 +232,8 @@ impl Engine {
                 return features.add(store, replicator, searches, client, request, out);
             }
             Request::Key(request) => return self.searches.ask_about_key(&mut self.store, client, &request),
-            Request::WaitJob(request) => {
-                return self.features.end_waits.wait_job(&mut self.store, client, &request, out);
+            Request::WaitJob(request, hidden) => {
+                return self.features.end_waits.wait_job(&mut self.store, client, &request, &hidden, out);
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),
@@ -308,14 +309,14 @@ impl Engine {
             Request::ReadKept(request) => {
                 return self.features.readings.read_kept(&mut self.store, client, &request, out);
             }
-            Request::Replay { queue, what } => {
+            Request::Replay { queue, what, restriction } => {
                 return self.features.replays.replay(
                     &mut self.store,
                     &mut self.replicator,
                     &mut self.searches,
                     &mut self.features.readings,
                     client,
-                    (queue, *what),
+                    (queue, *what, restriction),
                     out,
                 );
             }
@@ -331,8 +332,9 @@ impl Engine {
                     out,
                 );
             }
-            Request::Move { from, what } => {
-                self.features.moves.move_jobs(&mut self.store, &mut self.replicator, from, &what, out)
+            Request::Move { from, what, restriction } => {
+                let Engine { store, replicator, features, .. } = self;
+                features.moves.move_jobs(store, replicator, from, &what, restriction, out)
             }
             Request::QPurge { queue, filter } => {
                 let reply = purge::purge(&mut self.store, queue, filter.as_deref(), out);

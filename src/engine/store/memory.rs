@@ -269,7 +269,7 @@ impl Store {
             Request::Fenced(fenced, ..) => {
                 matches!(fenced.act, FencedAct::Ack { result: Some(result) } if self.refuses_results(result.len()))
             }
-            Request::WaitJob(_) => self.memory.waiters as u64 > self.headroom() && self.exceeds_hard_limit(),
+            Request::WaitJob(..) => self.memory.waiters as u64 > self.headroom() && self.exceeds_hard_limit(),
             _ => false,
         }
     }

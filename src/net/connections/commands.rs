@@ -2,6 +2,7 @@
 
 use super::Connections;
 use super::client::{Client, Closing, ReplyMode};
+use crate::acl::Users;
 use crate::admin::{ClientFlags, ClientLine, Kill};
 use crate::command::internal::{CommandError, integer, timeout};
 use crate::engine::ClientId;
@@ -17,7 +18,12 @@ const SYNTAX: &[u8] =
 impl Connections {
     /// Returns the requests of the clients that it kills.
     #[must_use]
-    pub(in crate::net) fn client_command(&mut self, slot: u32, args: Args<'_>) -> Vec<ClientId> {
+    pub(in crate::net) fn client_command(
+        &mut self,
+        slot: u32,
+        args: Args<'_>,
+        users: &Users,
+    ) -> Vec<ClientId> {
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
             (b"list", 2) => self.client_list(slot),
@@ -30,7 +36,7 @@ impl Connections {
                 let id = self.acting(slot).about.serial;
                 self.reply(slot, Value::Int(id as i64));
             }
-            (b"kill", _) => return self.client_kill(slot, args),
+            (b"kill", _) => return self.client_kill(slot, args, users),
             (b"getname", 2) => {
                 let name = self.acting(slot).about.name.clone();
                 self.reply(slot, if name.is_empty() { Value::NullBulk } else { Value::Bulk(name) });
@@ -68,7 +74,7 @@ impl Connections {
         self.reply(slot, Value::Bulk(lines));
     }
 
-    fn client_kill(&mut self, slot: u32, args: Args<'_>) -> Vec<ClientId> {
+    fn client_kill(&mut self, slot: u32, args: Args<'_>, users: &Users) -> Vec<ClientId> {
         let kill = match Kill::parse(args.list_from(2)) {
             Ok(kill) => kill,
             Err(error) => {
@@ -76,8 +82,15 @@ impl Connections {
                 return Vec::new();
             }
         };
+        // A misspelled name must not look as if the user had no connections.
+        if let Some(name) = kill.user().filter(|name| users.get(name).is_none()) {
+            self.refuse(slot, &[b"ERR No such user '", name, b"'"].concat());
+            return Vec::new();
+        }
         let caller = self.acting(slot).about.serial;
-        let meant = |client: &Client| kill.matches(client.about.serial, &client.about.peer, caller);
+        let meant = |client: &Client| {
+            kill.matches_client(client.about.serial, &client.about.peer, user_name(client), caller)
+        };
         let slots: Vec<u32> = self.iter().filter(|(_, client)| meant(client)).map(|(slot, _)| slot).collect();
         self.reply(slot, kill.answer(slots.len()));
         let mut withdrawn = Vec::new();
@@ -220,6 +233,11 @@ impl Connections {
     }
 }
 
+/// A connection that has not logged in counts as the default user's.
+fn user_name(client: &Client) -> &[u8] {
+    client.user().map_or(b"default", |user| user.name())
+}
+
 /// The client's line in CLIENT LIST.
 fn client_line(client: &Client, now: UnixMillis) -> Vec<u8> {
     let mut line = Vec::new();
@@ -251,6 +269,6 @@ fn client_line(client: &Client, now: UnixMillis) -> Vec<u8> {
         lib_ver: &about.lib_ver,
         resp: if client.protocol == Protocol::Resp3 { 3 } else { 2 },
     }
-    .write(&mut line);
+    .write_with_user(user_name(client), &mut line);
     line
 }

@@ -24,6 +24,10 @@ const DENIED: &[u8] = b"-DENIED This server takes clients of its own machine onl
     address in bind. On that machine, set one of: requirepass, a long random password; bind, the addresses to listen on; \
     protected-mode no, if nobody else can reach the port\r\n";
 
+/// The same while `aclfile` is empty.
+const NO_USERS: &[u8] = b"-DENIED This server takes clients of its own machine only, since its aclfile defines no user. \
+    On that machine, add a user with ACL SETUSER, or set protected-mode no if nobody else can reach the port\r\n";
+
 /// What `maxmemory-clients` comes to.
 pub(in crate::net) fn client_budget(config: &Configuration) -> u64 {
     let whole = || match config.maxmemory.0 {
@@ -37,8 +41,15 @@ impl Connections {
     /// Tells a client of another machine why it is not served.
     pub(super) fn deny(&mut self, mut stream: Stream, peer: &str) {
         // The socket's buffer is empty, so a short write does not happen; if it does, the close says enough.
-        let _ = stream.write(DENIED);
+        let _ = stream.write(if self.is_local_only { NO_USERS } else { DENIED });
         if let Some(unsaid) = self.log.due(Said::Denied, self.now) {
+            if self.is_local_only {
+                return tracing::warn!(
+                    peer,
+                    unsaid,
+                    "Refused a client of another machine: aclfile defines no user"
+                );
+            }
             tracing::warn!(
                 peer,
                 unsaid,

@@ -90,6 +90,8 @@ pub(crate) struct Connections {
     renew_at: UnixMillis,
     /// Whether a client that has not logged in may do nothing.
     demands_login: bool,
+    /// Clients of other machines are refused, whatever `bind` says.
+    is_local_only: bool,
     /// What all connections may hold together (`maxmemory-clients`).
     budget: u64,
     /// Requests about jobs and queues wait until then (CLIENT PAUSE).
@@ -455,6 +457,10 @@ impl Connections {
 
     pub(in crate::net) fn set_demands_login(&mut self, demands_login: bool) {
         self.demands_login = demands_login;
+    }
+
+    pub(in crate::net) fn set_local_only(&mut self, is_local_only: bool) {
+        self.is_local_only = is_local_only;
     }
 
     /// Whether a client has yet to log in.

@@ -108,12 +108,11 @@ mod tests {
     use super::super::caller::Authenticator;
     use super::super::request::tests::parsed;
     use super::*;
-    use crate::acl::Users;
 
     const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 5);
 
     fn authenticator(password: Option<&[u8]>) -> Authenticator {
-        Authenticator { users: Users::default(), requirepass: password.map(<[u8]>::to_vec) }
+        Authenticator { requirepass: password.map(<[u8]>::to_vec), ..Authenticator::default() }
     }
 
     fn asking(fields: &str) -> Request {

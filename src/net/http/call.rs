@@ -14,6 +14,7 @@ use super::reports::Report;
 use crate::engine::HandedJob;
 use crate::engine::internal::Engine;
 use crate::net::connections::Deliveries;
+use crate::net::security::HttpDenial;
 use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
 
 /// Reads the engine, at the time of the iteration.
@@ -48,6 +49,8 @@ pub(in crate::net) enum Call {
     },
     /// Takes back jobs whose response was not sent.
     NotReached(Vec<HandedJob>),
+    /// Logs a request that was answered with 401 or 403.
+    Denied(HttpDenial),
 }
 
 impl Call {

@@ -14,9 +14,12 @@ use crate::types::FoundJob;
 use crate::types::extras::{ENDED, ENDED_IN};
 
 /// The users and the password, as the event loop last published them.
+#[derive(Default)]
 pub(super) struct Authenticator {
     pub(super) users: Users,
     pub(super) requirepass: Option<Vec<u8>>,
+    /// Other machines are refused until there is a user or a password.
+    pub(super) is_local_only: bool,
 }
 
 /// Somebody who may come in.
@@ -35,6 +38,9 @@ impl Authenticator {
     /// HTTP basic brings user and password; a name that no user has means the default user. A bearer token is `user:password`,
     /// or the password of the default user.
     pub(super) fn caller(&self, request: &Request, peer: SocketAddr) -> Option<Caller> {
+        if self.is_local_only && !peer.ip().to_canonical().is_loopback() {
+            return None;
+        }
         let requirepass = self.requirepass.as_deref();
         let Some((token, is_bearer)) = request.header("authorization").and_then(token) else {
             let user = Arc::clone(self.users.default_user());
@@ -45,17 +51,27 @@ impl Authenticator {
                 peer,
             });
         };
-        let pair = token.iter().position(|byte| *byte == b':').map(|at| (&token[..at], &token[at + 1..]));
-        let (name, password): (&[u8], &[u8]) = match pair {
-            Some((name, password)) if self.users.get(name).is_some() => (name, password),
-            Some((_, password)) if !is_bearer => (b"default", password),
-            _ => (b"default", &token),
-        };
+        let (name, password) = self.credentials(&token, is_bearer);
         let (user, password) = match self.users.verify(name, password, requirepass)? {
             Verified::User(user) => (user, Some(password.to_vec())),
             Verified::Anybody => (Arc::clone(self.users.default_user()), None),
         };
         Some(Caller { user, password, is_bearer, peer })
+    }
+
+    /// The user that a request claims to be. It is always one that exists, so no part of a password.
+    pub(super) fn claimed_user(&self, request: &Request) -> Vec<u8> {
+        let (token, is_bearer) = request.header("authorization").and_then(token).unwrap_or_default();
+        self.credentials(&token, is_bearer).0.to_vec()
+    }
+
+    /// The user and the password in a token.
+    fn credentials<'a>(&self, token: &'a [u8], is_bearer: bool) -> (&'a [u8], &'a [u8]) {
+        match token.iter().position(|byte| *byte == b':').map(|at| (&token[..at], &token[at + 1..])) {
+            Some((name, password)) if self.users.get(name).is_some() => (name, password),
+            Some((_, password)) if !is_bearer => (b"default", password),
+            _ => (b"default", token),
+        }
     }
 }
 

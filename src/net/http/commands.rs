@@ -16,7 +16,7 @@ use super::replies::{Encoding, Replies};
 use super::request::{Method, Request};
 use super::response::Response;
 use super::session::{self, Failure, OnClose, Session};
-use super::{App, Settings, access};
+use super::{App, access};
 use crate::acl::Form;
 use crate::command;
 use crate::resp::{Reply, encode_request, write};
@@ -81,15 +81,15 @@ pub(super) fn is_command(request: &Request) -> bool {
 pub(super) fn authenticate(
     request: &Request,
     peer: SocketAddr,
-    settings: &Settings,
+    app: &App,
 ) -> Result<Caller, (u16, &'static str)> {
-    access::check_program(request, settings.authenticator.caller(request, peer))
+    access::check_program(request, app.caller(request, peer))
 }
 
 /// Runs the request's commands. `None` if the client has left.
 pub(super) async fn respond(request: &Request, connection: &Connection, app: &App) -> Option<Response> {
     let settings = app.settings();
-    let caller = match authenticate(request, connection.peer, &settings) {
+    let caller = match authenticate(request, connection.peer, app) {
         Ok(caller) => caller,
         Err((code, why)) => return Some(error(code, why)),
     };

@@ -19,15 +19,18 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::accept::Slot;
+use super::call::Call;
 use super::request::Request;
 use super::response::Response;
 use super::session::Session;
 use super::socket::{Io, READ_TIMEOUT, Socket};
 use super::{commands, health, routes};
 use crate::net::connections::Deliveries;
+use crate::net::security::HttpDenial;
 
 const MAX_HEAD_BYTES: usize = 8 * 1024;
 const MAX_HEADERS: usize = 64;
+const MAX_LOGGED_PATH: usize = 100;
 /// The body limit for all requests but commands of authenticated callers.
 const MAX_SMALL_BODY: usize = 16 * 1024;
 const MAX_COMMAND_BODY: usize = 64 * 1024 * 1024;
@@ -123,7 +126,7 @@ impl Connection {
         let is_trusted = is_secure
             && is_command
             && !body.is_end_stream()
-            && commands::authenticate(&request, self.peer, &settings).is_ok();
+            && commands::authenticate(&request, self.peer, app).is_ok();
         if is_trusted {
             self.slot.set_idle();
         }
@@ -133,13 +136,28 @@ impl Connection {
             Err(refusal) => return Some(refusal.with("connection", "close")),
         };
         self.slot.set_busy();
-        if !is_secure && !health::is_health_check(&request) {
-            Some(Response::text(403, "this needs TLS, and a certificate if tls-auth-clients says so\n"))
+        let response = if !is_secure && !health::is_health_check(&request) {
+            Response::text(403, "this needs TLS, and a certificate if tls-auth-clients says so\n")
         } else if is_command {
-            commands::respond(&request, self, app).await
+            commands::respond(&request, self, app).await?
         } else {
-            Some(routes::respond(&request, self.peer, app).await)
+            routes::respond(&request, self.peer, app).await
+        };
+        if matches!(response.code(), 401 | 403) {
+            self.log_denial(&request, response.code());
         }
+        Some(response)
+    }
+
+    fn log_denial(&self, request: &Request, status: u16) {
+        let app = &self.slot.app;
+        // Further segments are the arguments of a command.
+        let segments = if request.path().starts_with("/api/") { 3 } else { 2 };
+        let path = request.path().split('/').take(segments).collect::<Vec<_>>().join("/");
+        let path = path.chars().take(MAX_LOGGED_PATH).collect();
+        let user = app.shared.authenticator.read().claimed_user(request);
+        // A stalled event loop logs nothing.
+        _ = app.event_loop.post(Call::Denied(HttpDenial { status, path, user, peer: self.peer.to_string() }));
     }
 }
 

@@ -13,12 +13,11 @@ use tokio::time::timeout;
 use super::call::{Call, Pages, Responder};
 use super::response::Response;
 use super::{Settings, Shared};
-use crate::acl::Users;
 use crate::admin::HttpFacts;
 use crate::config::Configuration;
 use crate::engine::AskPiece;
 use crate::engine::internal::{Engine, Request};
-use crate::net::security::HttpTls;
+use crate::net::security::{HttpTls, Security};
 use crate::types::{JobSearch, NodeId, Piece, UnixMillis};
 
 /// How long one event-loop iteration keeps starting calls.
@@ -62,7 +61,7 @@ pub(super) struct EventLoop {
 
 impl EventLoop {
     /// Sends a call without waiting for it.
-    fn post(&self, call: Call) -> Result<(), Unavailable> {
+    pub(super) fn post(&self, call: Call) -> Result<(), Unavailable> {
         if self.progress.sent.load(Ordering::Relaxed) - self.finished() >= MAX_QUEUED {
             return Err(Unavailable::Stalled);
         }
@@ -177,9 +176,22 @@ impl Mailbox {
         }
     }
 
-    /// Publishes the users and the run-time parameters to the HTTP thread.
-    pub(in crate::net) fn configure(&self, config: &Configuration, users: &Users) {
-        *self.shared.settings.write() = Settings::of(config, users);
+    /// Publishes the run-time parameters to the HTTP thread.
+    pub(in crate::net) fn configure(&self, config: &Configuration) {
+        *self.shared.settings.write() = Settings::of(config);
+    }
+
+    /// Publishes the password, and the users with these names.
+    pub(in crate::net) fn update_logins(
+        &self,
+        changed: &[Box<[u8]>],
+        security: &Security,
+        config: &Configuration,
+    ) {
+        let mut authenticator = self.shared.authenticator.write();
+        changed.iter().for_each(|name| authenticator.users.copy_user(name, security.users()));
+        authenticator.requirepass = config.requirepass.bytes().map(<[u8]>::to_vec);
+        authenticator.is_local_only = security.is_local_only(config);
     }
 
     /// Lets the HTTP thread accept connections, once the users are loaded.

@@ -55,10 +55,10 @@ use super::connections::client_budget;
 use super::security::HttpTls;
 use super::socket::listener;
 use super::socket::listener::{ListenError, Place};
-use crate::acl::Users;
 use crate::config::Configuration;
-use caller::Authenticator;
+use caller::{Authenticator, Caller};
 use mailbox::EventLoop;
+use request::Request;
 
 pub(super) use call::Call;
 pub(super) use gather::Overview;
@@ -75,7 +75,9 @@ const METRICS_SCANS: usize = 2;
 /// State that the event loop shares with the HTTP thread.
 struct Shared {
     settings: RwLock<Arc<Settings>>,
-    /// Set once the settings hold the users. No connection is accepted before.
+    /// Changed in place, a user at a time.
+    authenticator: RwLock<Authenticator>,
+    /// Set once the authenticator has the users. No connection is accepted before.
     configured: OnceLock<()>,
     /// The users may be out of date, so only health checks are answered.
     is_starting: watch::Sender<bool>,
@@ -87,7 +89,6 @@ struct Shared {
 
 /// The parameters that may change while the server runs.
 struct Settings {
-    authenticator: Authenticator,
     dashboard: bool,
     commands: bool,
     metrics_queues: usize,
@@ -101,12 +102,8 @@ struct Settings {
 }
 
 impl Settings {
-    fn of(config: &Configuration, users: &Users) -> Arc<Settings> {
+    fn of(config: &Configuration) -> Arc<Settings> {
         Arc::new(Settings {
-            authenticator: Authenticator {
-                users: users.clone(),
-                requirepass: config.requirepass.bytes().map(<[u8]>::to_vec),
-            },
             dashboard: config.http_page,
             commands: config.http_commands,
             metrics_queues: config.http_metrics_queues as usize,
@@ -135,6 +132,10 @@ impl App {
         Arc::clone(&self.shared.settings.read())
     }
 
+    fn caller(&self, request: &Request, peer: SocketAddr) -> Option<Caller> {
+        self.shared.authenticator.read().caller(request, peer)
+    }
+
     fn reply_buffer(&self) -> budget::Buffer {
         self.budget.buffer(self.settings().reply_memory)
     }
@@ -154,7 +155,8 @@ pub(crate) fn start(config: &Configuration, waker: &Arc<Waker>) -> Result<Option
     let address = listeners.first().and_then(|listener| listener.local_addr().ok());
     let place = Place::Http(address.unwrap_or(SocketAddr::from(([0; 4], config.http_port))));
     let shared = Arc::new(Shared {
-        settings: RwLock::new(Settings::of(config, &Users::default())),
+        settings: RwLock::new(Settings::of(config)),
+        authenticator: RwLock::default(),
         configured: OnceLock::new(),
         is_starting: watch::Sender::new(false),
         tls: RwLock::default(),

@@ -16,7 +16,7 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
         return health::respond(request, app).await;
     }
     let settings = app.settings();
-    let caller = settings.authenticator.caller(request, peer).ok_or_else(access::ask_for_password)?;
+    let caller = app.caller(request, peer).ok_or_else(access::ask_for_password)?;
     if request.path() == "/metrics" {
         only(Method::Get, request)?;
         caller.check_command("info")?;

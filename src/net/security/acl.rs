@@ -50,7 +50,10 @@ impl Security {
             (b"deluser", 3..) => self
                 .change_users(names(), |users| Ok(names().filter(|name| users.remove(name)).count()))
                 .map(|(change, removed)| AclChange { change, reply: Value::Int(removed as i64), user: None }),
-            (b"save", 2) => self.save_users(config).map(|change| ok(change, None)),
+            (b"save", 2) => {
+                self.saving.request(connections.acting(slot).block());
+                return None;
+            }
             (b"load", 2) => self.load_users(config).map(|change| ok(change, None)),
             _ => {
                 self.acl_query(slot, &word, args, connections, engine);

@@ -4,37 +4,38 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
-use super::Security;
-use crate::admin::trace_line;
+use super::{Security, with_shown_args};
+use crate::acl::Form;
+use crate::admin::{REDACTED, trace_line};
 use crate::command::internal::CommandSpec;
 use crate::config::Configuration;
 use crate::net::connections::Client;
 use crate::net::process::os_text;
 use crate::types::Args;
 
-/// Commands that change something by what their first word says, and the words that change nothing.
-const WITH_WORDS: [&str; 7] = ["config", "acl", "client", "cluster", "debug", "qconf", "cron"];
-const READING: [&str; 24] = [
-    "get", "list", "info", "nodes", "myid", "whoami", "cat", "log", "users", "getuser", "genpass", "dryrun",
-    "help", "id", "getname", "setname", "setinfo", "reply", "tracking", "no-evict", "no-touch", "audit",
-    "object", "state",
+/// The commands outside `@admin` that are logged.
+const ALSO_LOGGED: [&str; 1] = ["cancel"];
+/// The commands and subcommands of `@admin` that change nothing, beside those of `@read`.
+const READING: [&str; 18] = [
+    "config|get",
+    "client|list",
+    "acl|getuser",
+    "acl|list",
+    "acl|users",
+    "acl|dryrun",
+    "cluster|nodes",
+    "cluster|myid",
+    "cluster|info",
+    "slowlog",
+    "slowlog|get",
+    "slowlog|len",
+    "latency",
+    "latency|latest",
+    "latency|history",
+    "latency|graph",
+    "latency|doctor",
+    "loadjob",
 ];
-/// Commands that change something unless their last word is STATE.
-const ALWAYS: [&str; 11] = [
-    "monitor",
-    "shutdown",
-    "bgrewriteaof",
-    "pause",
-    "qpurge",
-    "move",
-    "cancel",
-    "deljob",
-    "replay",
-    "qbind",
-    "qunbind",
-];
-/// How many words are kept: what follows may be the body of a job.
-const MOST_WORDS: usize = 6;
 
 impl Security {
     /// Opens the log anew, if there is to be one: at the start, and after SIGHUP. If that fails, the old file stays.
@@ -62,15 +63,12 @@ impl Security {
             .user_of(client)
             .map_or("default".into(), |user| String::from_utf8_lossy(user.name()).into_owned());
         let peer = format!("{} {user}", client.peer());
-        let words = match spec.name {
-            "cron" => 3,
-            // Else harmless values in front could hide a change.
-            "config" | "qconf" | "acl" => args.len(),
-            _ => MOST_WORDS,
-        };
-        let words: Vec<&[u8]> = args.iter().take(words).collect();
         let mut line = Vec::new();
-        trace_line(now_us, &peer, spec.name, words.into_iter(), &mut line);
+        with_shown_args(spec, args, |args| {
+            let words =
+                (0..args.len()).map(|at| if is_body(spec, args, at) { REDACTED } else { args.at(at) });
+            trace_line(now_us, &peer, spec.name, words, &mut line);
+        });
         // Without the sign and the line end of the protocol.
         let text = line.strip_prefix(b"+").unwrap_or(&line).trim_ascii_end();
         let written = self.audit.as_mut().map_or(Ok(()), |file| file.write_all(&[text, b"\n"].concat()));
@@ -89,15 +87,26 @@ fn open(path: &std::path::Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
+fn is_word(args: &Args<'_>, at: usize, word: &str) -> bool {
+    args.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Whether an argument may be the body of a schedule's job. No other logged command has one.
+fn is_body(spec: &CommandSpec, args: &Args<'_>, at: usize) -> bool {
+    spec.name == "cron" && at > 3 && is_word(args, at - 1, "body")
+}
+
+/// Follows the categories, so that a new administrative command is logged without being listed here.
 fn is_change(spec: &CommandSpec, args: &Args<'_>) -> bool {
-    let is =
-        |word: &[u8], words: &[&str]| words.iter().any(|other| word.eq_ignore_ascii_case(other.as_bytes()));
-    if WITH_WORDS.contains(&spec.name) {
-        return !is(args.at(1), &READING);
-    }
-    if spec.name == "enqueue" {
+    let form = Form::of_request(spec, args.iter());
+    match form.name {
         // With IDs it is part of a producer's routine: it commits prepared jobs.
-        return args.get(1).is_some_and(|word| is(word, &["in"]));
+        "enqueue" => is_word(args, 1, "in"),
+        "acl|log" => is_word(args, 2, "reset"),
+        "debug" => !is_word(args, 1, "audit") && !is_word(args, 1, "object"),
+        name => {
+            ALSO_LOGGED.contains(&name)
+                || (form.is_in("admin") && !form.is_in("read") && !READING.contains(&name))
+        }
     }
-    ALWAYS.contains(&spec.name) && !(args.len() == 3 && is(args.at(2), &["state"]))
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Security;
+use crate::acl::User;
 use crate::command::internal::CommandSpec;
 use crate::engine::internal::{Engine, Request};
 use crate::engine::{AskPiece, ClientId};
@@ -13,8 +14,8 @@ use crate::net::connections::{Client, Connections};
 use crate::types::extras::{ENDED, ENDED_IN};
 use crate::types::{Args, JobId, JobSearch, Millis, Piece, UnixMillis};
 
-/// The commands that can change a job on another node.
-const COMMANDS: [&str; 6] = ["ackjob", "fastack", "nack", "working", "enqueue", "cancel"];
+/// The commands that can change or reveal a job on another node.
+const COMMANDS: [&str; 7] = ["ackjob", "fastack", "nack", "working", "enqueue", "cancel", "waitjob"];
 /// How long a command waits for a node that has stopped answering.
 const TIMEOUT: Millis = Millis(1000);
 /// How many jobs of one command are asked for at a time. An answer carries up to 64 KiB of the body.
@@ -34,8 +35,18 @@ pub(in crate::net) struct Lookup {
     /// The jobs of the current round that are not found yet, and how many of its requests are unanswered.
     open: BTreeSet<JobId>,
     unanswered: usize,
+    /// Whether the current round leaves members out.
+    misses_members: bool,
     deadline: UnixMillis,
-    found: BTreeMap<JobId, Vec<u8>>,
+    findings: Findings,
+}
+
+/// What the other nodes have said about the jobs of a command.
+#[derive(Debug, Default)]
+struct Findings {
+    queues: BTreeMap<JobId, Vec<u8>>,
+    /// The jobs that were not found while some member did not answer.
+    unresolved: BTreeSet<JobId>,
 }
 
 /// A command whose lookup is complete.
@@ -53,18 +64,23 @@ pub(in crate::net) struct Lookups {
     rounds: BTreeMap<u64, Lookup>,
     last_number: u64,
     /// What was found for the command that is running.
-    found: BTreeMap<JobId, Vec<u8>>,
+    findings: Findings,
 }
 
 impl Lookups {
     /// The queue of a job that the running command names.
     pub(super) fn queue_of<'a>(&'a self, id: &JobId, engine: &'a Engine) -> Option<&'a [u8]> {
-        engine.queue_of(id).or_else(|| self.found.get(id).map(Vec::as_slice))
+        engine.queue_of(id).or_else(|| self.findings.queues.get(id).map(Vec::as_slice))
+    }
+
+    /// Whether a member that has not answered may hold a job that the running command names.
+    pub(super) fn may_be_out_of_reach(&self, id: &JobId) -> bool {
+        self.findings.unresolved.contains(id)
     }
 
     /// Treats a job of another node as unknown again.
     pub(super) fn forget(&mut self, id: &JobId) {
-        self.found.remove(id);
+        self.findings.queues.remove(id);
     }
 
     pub(in crate::net) fn next_deadline(&self) -> Option<UnixMillis> {
@@ -85,9 +101,11 @@ impl Security {
         may_wait: bool,
         engine: &Engine,
     ) -> Option<Lookup> {
+        let may_use_any =
+            |user: &User| user.has_all_queues() || (spec.name == "waitjob" && user.may_read(b"*"));
         if !COMMANDS.contains(&spec.name)
             || engine.is_alone()
-            || self.user_of(client).is_none_or(|user| user.has_all_queues())
+            || self.user_of(client).is_none_or(|user| may_use_any(user))
         {
             return None;
         }
@@ -102,8 +120,9 @@ impl Security {
             unasked,
             open: BTreeSet::new(),
             unanswered: 0,
+            misses_members: false,
             deadline: UnixMillis(0),
-            found: BTreeMap::new(),
+            findings: Findings::default(),
         })
     }
 
@@ -114,7 +133,8 @@ impl Security {
         engine: &Engine,
         now: UnixMillis,
     ) -> Vec<Request<'static>> {
-        let mut nodes = engine.nodes_to_ask().0;
+        let (mut nodes, missing) = engine.nodes_to_ask();
+        lookup.misses_members = missing > 0;
         nodes.retain(|node| *node != engine.me());
         let first = lookup.unasked.len().saturating_sub(JOBS_AT_ONCE);
         lookup.open = lookup.unasked.drain(first..).collect();
@@ -140,7 +160,7 @@ impl Security {
             let queue =
                 if job.extras.get(ENDED).is_some() { job.extras.get(ENDED_IN) } else { Some(&*job.queue) };
             if let Some(queue) = queue.filter(|_| lookup.open.remove(&job.id)) {
-                lookup.found.insert(job.id, queue.to_vec());
+                lookup.findings.queues.insert(job.id, queue.to_vec());
             }
         }
         lookup.unanswered = lookup.unanswered.saturating_sub(1);
@@ -152,23 +172,26 @@ impl Security {
         if self.lookups.rounds.is_empty() {
             return Vec::new();
         }
-        self.lookups
-            .rounds
-            .extract_if(.., |_, lookup| lookup.deadline <= now)
-            .map(|(_, lookup)| lookup)
-            .collect()
+        let finished = self.lookups.rounds.extract_if(.., |_, lookup| lookup.deadline <= now);
+        let close = |(_, mut lookup): (u64, Lookup)| {
+            if lookup.misses_members || lookup.unanswered > 0 {
+                lookup.findings.unresolved.extend(&lookup.open);
+            }
+            lookup
+        };
+        finished.map(close).collect()
     }
 
     /// Checks permissions with what the lookup has found, until [`Security::end_lookup`].
     pub(in crate::net) fn apply_lookup(&mut self, lookup: Lookup) -> ReadyCommand {
-        let Lookup { slot, spec, words, may_wait, found, .. } = lookup;
-        self.lookups.found = found;
+        let Lookup { slot, spec, words, may_wait, findings, .. } = lookup;
+        self.lookups.findings = findings;
         ReadyCommand { slot, spec, words, may_wait }
     }
 
     /// The command has run. Its outcomes get the names of their queues.
     pub(in crate::net) fn end_lookup(&mut self, engine: &mut Engine) {
-        for (id, queue) in std::mem::take(&mut self.lookups.found) {
+        for (id, queue) in std::mem::take(&mut self.lookups.findings).queues {
             engine.set_queue_of_outcome(id, &queue);
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! * `login.rs`: AUTH and HELLO;
 //! * `permissions.rs`, `filter.rs` and `lookups.rs`: the requests and replies of restricted users;
-//! * `users.rs` and `acl.rs`: where users come from, and the ACL command;
+//! * `users.rs` and `acl.rs`: where users come from, and the ACL command, with ACL SAVE in `saving.rs`;
+//! * `redaction.rs`: the secrets in a CONFIG SET that is refused;
 //! * `secrets.rs`, `certificates/` and `audit.rs`: the files of the operator.
 
 mod acl;
@@ -12,6 +13,8 @@ pub(super) mod filter;
 mod login;
 mod lookups;
 mod permissions;
+mod redaction;
+mod saving;
 pub(super) mod secrets;
 mod users;
 
@@ -30,11 +33,14 @@ use crate::engine::ClientId;
 use crate::types::UnixMillis;
 use certificates::Certificates;
 use lookups::Lookups;
+use saving::Saving;
 
 pub(super) use acl::AclChange;
 pub(super) use certificates::HttpTls;
 pub(super) use lookups::{Lookup, ReadyCommand};
-pub(super) use permissions::{Authorized, Denial, Standing};
+pub(super) use permissions::{Authorized, Denial, HttpDenial, Standing};
+pub(super) use redaction::with_shown_args;
+pub(super) use saving::SaveStep;
 
 /// The owner of the users and of everything that checks them.
 pub(in crate::net) struct Security {
@@ -47,6 +53,9 @@ pub(in crate::net) struct Security {
     checks_permissions: bool,
     /// Whether a connection that has not logged in is the default user.
     is_open: bool,
+    /// Whether `aclfile` defined no user when it was last read.
+    has_empty_file: bool,
+    saving: Saving,
     /// Failed logins that are not answered yet. All wait equally long, so the first is due first.
     refusals: VecDeque<(UnixMillis, ClientId, Cow<'static, [u8]>)>,
     lookups: Lookups,
@@ -65,6 +74,8 @@ impl Security {
             users_version: 0,
             checks_permissions: true,
             is_open: false,
+            has_empty_file: false,
+            saving: Saving::default(),
             refusals: VecDeque::new(),
             lookups: Lookups::default(),
             audit: None,
@@ -79,6 +90,12 @@ impl Security {
         self.checks_permissions = self.users.are_told() || password.is_some();
         self.is_open = self.users.is_open(password);
         connections.set_demands_login(self.checks_permissions && !self.is_open);
+        connections.set_local_only(self.is_local_only(config));
+    }
+
+    /// Whether protected mode holds whatever `bind` says: the operator has asked for users, and there are none yet.
+    pub(in crate::net) fn is_local_only(&self, config: &Configuration) -> bool {
+        self.has_empty_file && !self.checks_permissions && config.protected_mode
     }
 
     #[inline]
@@ -92,7 +109,8 @@ impl Security {
 
     pub(in crate::net) fn next_deadline(&self, config: &Configuration) -> Option<UnixMillis> {
         let refusal = self.refusals.front().map(|(at, ..)| *at);
-        [refusal, self.lookups.next_deadline(), self.next_certificate_check(config)]
+        let saving = self.saving.is_due().then_some(UnixMillis(0));
+        [refusal, saving, self.lookups.next_deadline(), self.next_certificate_check(config)]
             .into_iter()
             .flatten()
             .min()

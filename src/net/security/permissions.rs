@@ -10,6 +10,7 @@ use crate::config::Configuration;
 use crate::engine::internal::{Engine, Reply, Request};
 use crate::engine::{ClientId, PolicyField, TopicRequest};
 use crate::net::connections::{Client, Connections};
+use crate::net::log_limit::Said;
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
 use crate::types::{Args, JobId, Span, UnixMillis};
 
@@ -40,6 +41,15 @@ pub(in crate::net) enum Denial {
     Error(Vec<u8>),
     /// It has a fencing token for a job that no node has. The engine would forward it unchecked.
     UnknownJob(JobId),
+}
+
+/// An HTTP request that was answered with 401 or 403.
+pub(in crate::net) struct HttpDenial {
+    pub(in crate::net) status: u16,
+    /// Without the parts that may be arguments.
+    pub(in crate::net) path: String,
+    pub(in crate::net) user: Vec<u8>,
+    pub(in crate::net) peer: String,
 }
 
 impl From<Vec<u8>> for Denial {
@@ -112,10 +122,7 @@ impl Security {
         if !engine.policies().is_within_share(&request, is_own) {
             return Err(Denial::Error(SHARE_IS_FULL.into()));
         }
-        if let Request::Show { id, .. } = &mut request {
-            // A trace that does not tell its queue may be anybody's.
-            *id = id.filter(|id| user.may_read(engine.queue_of(id).unwrap_or(b"*")));
-        }
+        self.restrict(&mut request, &user, engine);
         if let Request::Fenced(fenced, ..) = &request
             && self.lookups.queue_of(&fenced.id, engine).is_none()
         {
@@ -125,6 +132,27 @@ impl Security {
         let request = filter::without_unknown_jobs(request, is_unknown, room)
             .map_err(|why| refusal_text(why).into_owned())?;
         Ok(Authorized { request, listing })
+    }
+
+    /// Limits a permitted request where it can reach jobs or queues that it does not name.
+    fn restrict(&self, request: &mut Request<'_>, user: &User, engine: &Engine) {
+        match request {
+            // An outcome that does not tell its queue may be anybody's.
+            Request::Show { id, .. } => {
+                *id = id.filter(|id| user.may_read(engine.queue_of(id).unwrap_or(b"*")))
+            }
+            Request::WaitJob(wait, hidden) if !user.may_read(b"*") => {
+                let ids = wait.ids.iter().filter_map(|id| JobId::parse(id).ok());
+                // A job whose holder is out of reach may be the user's own, and must not be reported as unknown.
+                hidden.extend(ids.filter(|id| {
+                    self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id)
+                }));
+            }
+            Request::Move { restriction, .. } | Request::Replay { restriction, .. } => {
+                *restriction = Some(Box::new(user.restriction()));
+            }
+            _ => {}
+        }
     }
 
     /// Whether the user of a client may make a request. A denial is logged.
@@ -164,10 +192,18 @@ impl Security {
             }
         });
         outcome?;
-        let Request::Cron(cron) = request else { return Ok(()) };
-        let present = acl::schedule_of(cron)
-            .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)));
-        present.map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None))
+        // What the request needs beyond that in the present state of the node.
+        match request {
+            Request::Cron(cron) => acl::schedule_of(cron)
+                .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))
+                .map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None)),
+            Request::Topic(TopicRequest::Bind { topic, queue, .. })
+                if engine.policies().exposes_to_idle_delete(topic, queue) =>
+            {
+                user.may(Need::Queue(queue, Right::Both), |_| None)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn judge_need(
@@ -198,7 +234,8 @@ impl Security {
                 self.lookups.queue_of(&id, engine).is_some_and(may_write)
                     && engine.job(&id).is_none_or(|job| job.extras.get(PREPARED).is_some())
             }
-            // Dead letters go back to the queues that send theirs to this one.
+            // Dead letters go back to the queues that send theirs to this one. The engine checks each letter too, since
+            // policies change, and letters can be moved.
             (Request::Move { from, .. }, Need::AllQueues) => {
                 let mut senders = engine.stored().rows().filter(|row| {
                     *row.field == *PolicyField::DeadQueue.name().as_bytes() && row.value == Some(from)
@@ -236,6 +273,23 @@ impl Security {
     ) {
         let peer = client.peer().to_owned();
         self.users.log(LogEntry { count: 1, reason, object, username, peer, at: now });
+    }
+
+    /// Adds a denial of the HTTP thread to ACL LOG and to the server's log.
+    pub(in crate::net) fn log_http_denial(&mut self, denial: HttpDenial, now: UnixMillis) {
+        let HttpDenial { status, path, user, peer } = denial;
+        if let Some(unsaid) = self.log.due(Said::HttpDenied, now) {
+            tracing::warn!(%peer, status, path, user = %user.escape_ascii(), unsaid, "An HTTP request was denied");
+        }
+        let reason = if status == 401 { "auth" } else { "command" };
+        self.users.log(LogEntry {
+            count: 1,
+            reason,
+            object: path.into_bytes(),
+            username: user,
+            peer,
+            at: now,
+        });
     }
 
     /// Users or the password have changed: all connections are judged anew. Those of users that are gone end. So do those

@@ -12,20 +12,20 @@ use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::engine::{ClientId, UserRules, UsersChange};
 use crate::net::connections::Connections;
-use crate::net::durable;
 use crate::net::process::os_text;
 
 impl Security {
     /// At the start: what somebody has edited in `aclfile` since this node last saw it. A line
     /// that nobody has touched undoes no command, and neither does the file of a new node.
     pub(in crate::net) fn edits_of_aclfile(
-        &self,
+        &mut self,
         engine: &Engine,
         config: &Configuration,
     ) -> Result<UsersChange, String> {
         let (text, file) = read_users(config)?;
         let mut edits = difference(engine.stored().users_in_file(), &file);
         migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
+        self.check_empty_file(&text, &edits, config)?;
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
     }
 
@@ -52,20 +52,32 @@ impl Security {
     }
 
     /// ACL LOAD: the users of the file, and no others.
-    pub(super) fn load_users(&self, config: &Configuration) -> Result<UsersChange, String> {
-        let (_, file) = read_users(config)?;
+    pub(super) fn load_users(&mut self, config: &Configuration) -> Result<UsersChange, String> {
+        self.saving.wait_for_file();
+        let (text, file) = read_users(config)?;
         let change = difference(&self.users.rules(), &file);
+        self.check_empty_file(&text, &change, config)?;
         Ok(UsersChange { file: Some(file), ..change })
     }
 
-    /// ACL SAVE.
-    pub(super) fn save_users(&self, config: &Configuration) -> Result<UsersChange, String> {
-        let path = aclfile(config)?;
-        durable::update(&path, self.users.file().as_bytes()).map_err(|error| {
-            tracing::warn!(%error, path = %path.display(), "the users cannot be saved");
-            format!("the users cannot be saved: {}", os_text(&error))
-        })?;
-        Ok(UsersChange { file: Some(self.users.rules()), ..UsersChange::default() })
+    /// An empty file is more often a failed copy than a wish to remove the default user's password.
+    fn check_empty_file(
+        &mut self,
+        text: &[u8],
+        change: &UsersChange,
+        config: &Configuration,
+    ) -> Result<(), String> {
+        let (is_empty, password) = (Users::is_empty_file(text), config.requirepass.bytes());
+        let resets_default = change.removed.iter().any(|name| **name == *b"default");
+        if is_empty && resets_default && password.is_none() {
+            return Err(format!(
+                "aclfile {} defines no user, which would let everybody do everything; restore the file, or write \
+                 \"user default on nopass ~* +@all\" into it",
+                aclfile(config)?.display()
+            ));
+        }
+        self.has_empty_file = is_empty;
+        Ok(())
     }
 
     /// Whether the engine has other users by now.
@@ -74,7 +86,8 @@ impl Security {
         self.users_version != engine.stored().users_version()
     }
 
-    /// Takes the users that the engine has. Returns the requests of connections that lose their permissions.
+    /// Takes the users that the engine has. Returns the names of the changed ones, and the requests of connections that lose
+    /// their permissions.
     #[cold]
     #[must_use]
     pub(in crate::net) fn adopt_users(
@@ -82,13 +95,15 @@ impl Security {
         engine: &mut Engine,
         config: &Configuration,
         connections: &mut Connections,
-    ) -> Vec<ClientId> {
+    ) -> (Vec<Box<[u8]>>, Vec<ClientId>) {
         let earlier_default = Arc::clone(self.users.default_user());
         self.users_version = engine.stored().users_version();
+        let mut names = Vec::new();
         for (name, rules) in engine.take_changed_users() {
             self.users.adopt_user(&name, rules.as_deref());
+            names.push(name);
         }
-        self.recheck_connections(&earlier_default, config, connections)
+        (names, self.recheck_connections(&earlier_default, config, connections))
     }
 }
 
@@ -100,7 +115,7 @@ fn difference(old: &UserRules, new: &UserRules) -> UsersChange {
     UsersChange { set, removed, ..UsersChange::default() }
 }
 
-fn aclfile(config: &Configuration) -> Result<PathBuf, String> {
+pub(super) fn aclfile(config: &Configuration) -> Result<PathBuf, String> {
     let path = config.aclfile.as_ref().ok_or("there is no aclfile; set it, and restart")?;
     Ok(config.path_of(path))
 }

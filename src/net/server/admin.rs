@@ -7,14 +7,13 @@ use super::step::Requester;
 use crate::admin::internal::InfoSource;
 use crate::command::internal::{CommandError, integer};
 use crate::config::{Configuration, SetError, Setting, SettingSet};
-use crate::engine::internal::{Control, Input, Request, UnresolvedSeeds};
+use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
 use crate::engine::{MemoryLevel, Persistence, UsersChange};
-use crate::net::connections::{Closing, client_budget};
+use crate::net::connections::{Cause, Closing, client_budget};
 use crate::net::http::{Call, Condition, Mailbox, Overview, Report, Table};
 use crate::net::process::{self, os_text};
 use crate::net::reactor::Ending;
-use crate::net::security::AclChange;
-use crate::net::security::secrets;
+use crate::net::security::{AclChange, SaveStep, secrets};
 use crate::net::server::Server;
 use crate::net::storage::{AofError, Purpose};
 use crate::net::telemetry::OwnerStats;
@@ -34,6 +33,7 @@ const TLS: [Setting; 7] = [
 const SEAL: [Setting; 4] =
     [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
 
+const TABLE_NOT_SAVED: &str = "The change holds, but the node table cannot be saved; the log says why";
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
 
 impl Server {
@@ -106,7 +106,8 @@ impl Server {
         if parameter == Setting::MaxMemory {
             process::warn_of_memory_limit(self.config.maxmemory.0);
         }
-        self.configure_http();
+        self.http.iter().for_each(|http| http.configure(&self.config));
+        self.update_http_logins(&[]);
         if let Some(warning) = self.config.lacks_http_port(parameter) {
             tracing::warn!("{warning}");
         }
@@ -283,26 +284,54 @@ impl Server {
             );
         }
         self.step(Input::Control(Control::Users(Box::new(change))));
-        if self.security.has_stale_users(&self.engine) {
-            self.adopt_users();
-        }
+        // Even without a changed user: the file may have become empty, or ceased to be.
+        self.adopt_users();
         match self.storage.is_nodes_file_behind() {
-            true => Err("The change holds, but the node table cannot be saved; the log says why".to_owned()),
+            true => Err(TABLE_NOT_SAVED.to_owned()),
             false => Ok(()),
+        }
+    }
+
+    /// Goes on with ACL SAVE.
+    pub(super) fn continue_saving_users(&mut self) {
+        match self.security.continue_saving(&self.engine, &self.config, self.reactor.waker()) {
+            None => {}
+            Some(SaveStep::Record(users)) => self.step(Input::Control(Control::UsersInFile(users))),
+            Some(SaveStep::Answer(clients, result)) => {
+                // The file is no longer empty.
+                self.adopt_users();
+                let is_stored = self.storage.try_sync_nodes_file(&self.engine, self.reactor.now())
+                    && !self.storage.is_nodes_file_behind();
+                let error = result.err().or_else(|| (!is_stored).then(|| TABLE_NOT_SAVED.to_owned()));
+                let (error, cause) = (error.map(|why| format!("ERR {why}")), Cause::default());
+                for client in clients {
+                    match &error {
+                        Some(text) => self.connections.reply_failure(client, text.as_bytes(), cause),
+                        None => self.connections.reply_from_engine(
+                            client,
+                            &Reply::Ok,
+                            &self.effects,
+                            cause,
+                            self.config.client_port(),
+                        ),
+                    }
+                }
+            }
         }
     }
 
     #[cold]
     pub(super) fn adopt_users(&mut self) {
-        let withdrawn = self.security.adopt_users(&mut self.engine, &self.config, &mut self.connections);
-        self.configure_http();
+        let (changed, withdrawn) =
+            self.security.adopt_users(&mut self.engine, &self.config, &mut self.connections);
+        self.update_http_logins(&changed);
         self.cancel(withdrawn);
     }
 
     fn password_changed(&mut self) {
         let default = Arc::clone(self.security.users().default_user());
         let withdrawn = self.security.recheck_connections(&default, &self.config, &mut self.connections);
-        self.configure_http();
+        self.update_http_logins(&[]);
         self.cancel(withdrawn);
     }
 
@@ -322,7 +351,8 @@ impl Server {
         self.security.open_audit_log(&self.config)?;
         self.adopt_users();
         if self.config.aclfile.is_some() {
-            self.submit_users(self.security.edits_of_aclfile(&self.engine, &self.config)?)?;
+            let edits = self.security.edits_of_aclfile(&self.engine, &self.config)?;
+            self.submit_users(edits)?;
         }
         self.security.warn_of_earlier_categories();
         self.step(Input::Control(Control::FastTakeover(self.config.cluster_fast_takeover)));
@@ -490,6 +520,7 @@ impl Server {
                     let (registry, traffic) = (self.reactor.registry(), self.telemetry.traffic());
                     self.connections.admit_session(peer, deliveries, registry, &self.config, traffic)
                 }),
+                Call::Denied(denial) => self.security.log_http_denial(denial, self.reactor.now()),
                 Call::NotReached(jobs) => self.step(Input::NotReached { jobs: &jobs }),
             }
         }
@@ -509,7 +540,7 @@ impl Server {
         report.build(&self.engine, &self.config, &self.storage, &self.connections, self.telemetry.started())
     }
 
-    fn configure_http(&self) {
-        self.http.iter().for_each(|http| http.configure(&self.config, self.security.users()));
+    fn update_http_logins(&self, changed: &[Box<[u8]>]) {
+        self.http.iter().for_each(|http| http.update_logins(changed, &self.security, &self.config));
     }
 }

@@ -163,6 +163,7 @@ impl Server {
             self.watch_links();
         }
         self.continue_lookups();
+        self.continue_saving_users();
         self.peers.look_for_seeds(&self.engine, self.reactor.now());
         if self.security.watch_certificates(&self.config, &mut self.peers, &self.reactor) {
             self.http.iter().for_each(|http| http.encrypt_with(self.security.http_tls()));

@@ -8,7 +8,7 @@ use crate::command::{self, Flags, write_command_info};
 use crate::engine::internal::{Input, Refusal, Reply, Request};
 use crate::engine::{GetJob, Wait};
 use crate::net::connections::{Budget, QueuedCommand, Ran};
-use crate::net::security::{Authorized, Denial, Lookup, ReadyCommand, Standing};
+use crate::net::security::{Authorized, Denial, Lookup, ReadyCommand, Standing, with_shown_args};
 use crate::net::telemetry::Timing;
 use crate::resp::{Next, RequestReader, Value};
 use crate::types::{Args, Span};
@@ -185,7 +185,8 @@ impl Server {
             self.security.audit(self.connections.acting(slot), spec, &args, self.reactor.clock().now_us());
         }
         if self.connections.has_monitors() {
-            self.connections.show_monitors(slot, spec, &args, self.reactor.clock().now_us());
+            let now_us = self.reactor.clock().now_us();
+            with_shown_args(spec, &args, |args| self.connections.show_monitors(slot, spec, args, now_us));
         }
         match self.telemetry.begin(spec, args.len()) {
             Timing::Untimed => self.run_spec(slot, spec, args, waiting),
@@ -194,7 +195,7 @@ impl Server {
                 self.telemetry.sampled(spec, begin.elapsed());
             }
             Timing::Each(begin) => {
-                let kept = self.telemetry.keep_args(spec, &args);
+                let kept = with_shown_args(spec, &args, |args| self.telemetry.keep_args(spec, args));
                 self.run_spec(slot, spec, args, waiting);
                 self.telemetry.ended(spec, begin.elapsed(), kept, self.reactor.now());
             }
@@ -319,7 +320,7 @@ impl Server {
             }
             ShellCommand::Config => self.config_command(slot, &args),
             ShellCommand::Client => {
-                let withdrawn = self.connections.client_command(slot, args);
+                let withdrawn = self.connections.client_command(slot, args, self.security.users());
                 self.cancel(withdrawn);
             }
             ShellCommand::Acl => self.acl_command(slot, &args),

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::moving::{self, MOST_IN_TRANSIT, MOST_TASKS};
+use super::moving::{self, MOST_IN_TRANSIT};
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
@@ -26,6 +26,8 @@ use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
 use crate::types::{Ctime, JobId, JobSearch, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
+/// How many tasks run at the same time.
+const MOST_TASKS: usize = 100;
 /// How many jobs one piece handles at most.
 const MOST_AT_ONCE: usize = 200;
 /// How many slots one piece looks at if it searches for a text.

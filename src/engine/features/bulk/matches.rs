@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::moving::{MOST_TASKS, TICK};
+use super::moving::TICK;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::replication::ownership::transfer;
@@ -90,6 +90,10 @@ struct Shipment {
 
 /// How many jobs one message of a shipment brings.
 const BATCH: usize = 100;
+/// How many shipments a node keeps: enough for a hundred users with all the MOVEs that they may have.
+const MOST_SHIPMENTS: usize = 10_000;
+/// How many of them go on in one iteration.
+const SHIPMENTS_AT_ONCE: usize = 100;
 
 /// What the MOVEs of other nodes have asked for.
 #[derive(Debug, Default)]
@@ -108,7 +112,7 @@ impl Shipments {
         let is_known = self.0.iter().any(|shipment| shipment.to == to && *shipment.queue == *queue);
         if let Ok(filter) = (!filter.is_empty()).then(|| Filter::parse(filter)).transpose()
             && !is_known
-            && self.0.len() < MOST_TASKS
+            && self.0.len() < MOST_SHIPMENTS
         {
             self.0.push(Shipment {
                 to,
@@ -122,7 +126,11 @@ impl Shipments {
 
     pub(crate) fn go_on_shipping(&mut self, store: &mut Store, out: &mut Effects) {
         let mut shipments = std::mem::take(&mut self.0);
-        shipments.retain_mut(|shipment| shipment.next_at > store.rt.now || ship_some(store, shipment, out));
+        shipments.sort_by_key(|shipment| shipment.next_at);
+        let mut turns = 0..SHIPMENTS_AT_ONCE;
+        shipments.retain_mut(|shipment| {
+            shipment.next_at > store.rt.now || turns.next().is_none() || ship_some(store, shipment, out)
+        });
         self.0 = shipments;
     }
 }

@@ -10,7 +10,8 @@
 //! the node therefore collects those of all other nodes, and then moves them oldest first.
 //!
 //! A MOVE is complete only if every other node has said that it has sent its jobs. It is partial if one is out of reach in the
-//! end, or if this node begins to leave: a leaving node must not fetch jobs.
+//! end, or if this node begins to leave: a leaving node must not fetch jobs. A dead letter stays if the user that started the
+//! MOVE may not write to its original queue, and that makes the MOVE partial too.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ use crate::engine::admission::origin::Origin;
 use crate::engine::admission::room;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::{AddJob, MoveJobs};
+use crate::engine::api::request::{AddJob, MoveJobs, Restriction};
+use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -47,8 +49,8 @@ const ASK_EVERY: Millis = Millis(50);
 const DONE_AFTER: Millis = Millis(8000);
 /// How long a grouped job waits for an earlier job of its group that another node has queued.
 const GROUP_TIMEOUT: Millis = Millis(3000);
-/// How many tasks that have ended can still be asked about.
-pub(super) const MOST_TASKS: usize = 100;
+/// What one turn of a task counts against the budget of the iteration, beside its jobs.
+const TURN_EFFORT: usize = 32;
 /// How many jobs that cannot be moved are passed over in search of one that can.
 const MOST_PASSED_OVER: usize = 1000;
 /// A longer name of a queue may not fit into the message by which a node says that it has sent all jobs.
@@ -85,6 +87,9 @@ struct Task {
     from: Box<[u8]>,
     /// `None`: each job goes back to the queue that it died in.
     to: Option<Box<[u8]>>,
+    restriction: Option<Box<Restriction>>,
+    /// Whether a job stays because the user may not write to its destination.
+    has_denied: bool,
     /// The search for the jobs that the filter lets pass, if there is a filter.
     matches: Option<Matches>,
     /// Younger jobs stay.
@@ -110,6 +115,16 @@ struct Task {
     collection: Collection,
 }
 
+impl UserTask for Task {
+    fn restriction(&self) -> Option<&Restriction> {
+        self.restriction.as_deref()
+    }
+
+    fn is_running(&self) -> bool {
+        self.is_running
+    }
+}
+
 /// How far a MOVE has come with collecting the dead letters of the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Collection {
@@ -126,6 +141,7 @@ impl Moves {
         replicator: &mut Replicator,
         from: &[u8],
         request: &MoveJobs<'_>,
+        restriction: Option<Box<Restriction>>,
         out: &mut Effects,
     ) -> Reply {
         let tasks = &mut self.tasks;
@@ -134,11 +150,8 @@ impl Moves {
             (MoveJobs::Start { .. }, Some(at)) if tasks[at].is_running => Reply::Refused(Refusal::IsMoving),
             (MoveJobs::Start { to, count, rate, filter }, known) => {
                 known.into_iter().for_each(|at| drop(tasks.remove(at)));
-                if tasks.len() >= MOST_TASKS {
-                    match tasks.iter().position(|task| !task.is_running) {
-                        Some(at) => drop(tasks.remove(at)),
-                        None => return Reply::Refused(Refusal::TooManyMoves),
-                    }
+                if !task_limit::make_room(tasks, restriction.as_deref()) {
+                    return Reply::Refused(Refusal::TooManyMoves);
                 }
                 let created_until = store.close_generation(from);
                 // Without a rate the first batch goes at once.
@@ -147,6 +160,8 @@ impl Moves {
                 self.tasks.push(Task {
                     from: from.into(),
                     to: to.map(Into::into),
+                    restriction,
+                    has_denied: false,
                     matches: filter.as_deref().map(|filter| Matches::new(Some(filter.clone()))),
                     created_until,
                     left: *count,
@@ -205,20 +220,24 @@ impl Moves {
         }
     }
 
-    /// Moves the jobs whose turn it is.
+    /// Moves the jobs whose turn it is. The tasks share one budget, and those that have been due longest go first.
     pub(crate) fn continue_moves(
         &mut self,
         store: &mut Store,
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
-        let mut tasks = std::mem::take(&mut self.tasks);
-        for task in &mut tasks {
-            if task.is_running && task.next_at <= store.rt.now {
-                move_some(store, replicator, task, out);
+        let (now, began) = (store.rt.now, store.rt.effort);
+        let mut due: Vec<&mut Task> =
+            self.tasks.iter_mut().filter(|task| task.is_running && task.next_at <= now).collect();
+        due.sort_by_key(|task| task.next_at);
+        for task in due {
+            if store.rt.effort.is_spent_since(began) {
+                return;
             }
+            store.rt.effort.add_jobs(TURN_EFFORT);
+            move_some(store, replicator, task, out);
         }
-        self.tasks = tasks;
     }
 }
 
@@ -270,6 +289,7 @@ fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
         }
         task.in_transit.extend(is_replicating(store, &successor).then_some(successor));
         task.next_job_at += task.nanos_apart;
+        store.rt.effort.add_jobs(1);
         (task.moved, task.left) = (task.moved + 1, task.left - 1);
         if task.left == 0 {
             task.is_running = false;
@@ -312,10 +332,14 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
         matches.search(&store.jobs, store.queues.find(&task.from), slots);
     }
     let keeps_order = store.rt.now.since(task.last_job_at) < GROUP_TIMEOUT;
-    let destination = |index: JobIndex| {
+    let mut destination = |index: JobIndex| {
         let job = &store.jobs[index];
         let to =
             task.to.as_deref().or(died_in(store.jobs.extras(job)).filter(|queue| *queue != &*task.from))?;
+        if task.restriction.as_ref().is_some_and(|restriction| !restriction.may_write(to)) {
+            task.has_denied = true;
+            return None;
+        }
         let is_early = keeps_order
             && store.jobs.member(index).is_some_and(|member| {
                 store.jobs.groups().before(member).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
@@ -324,11 +348,11 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
         (job.ctime <= task.created_until && !stays).then(|| (index, to.to_vec()))
     };
     if let Some(matches) = &mut task.matches {
-        return std::iter::from_fn(|| matches.next(&store.jobs)).find_map(destination);
+        return std::iter::from_fn(|| matches.next(&store.jobs)).find_map(&mut destination);
     }
     let (_, queue) = store.queues.find_queue(&task.from)?;
     let mut jobs = queue.created_until(&store.jobs, task.created_until);
-    let found = jobs.by_ref().take(MOST_PASSED_OVER).find_map(destination);
+    let found = jobs.by_ref().take(MOST_PASSED_OVER).find_map(&mut destination);
     if found.is_none() && !queue.is_purging() && jobs.next().is_some() {
         // The jobs behind these are found by a search of the job table.
         task.matches = Some(Matches::new(None));
@@ -353,7 +377,8 @@ fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked =
             if task.matches.is_some() { answering.intersection(store.nodes.responsive()) } else { answering };
-        task.is_partial = !asked.contains_all(store.nodes.members()) || !task.too_large.is_empty();
+        task.is_partial =
+            !asked.contains_all(store.nodes.members()) || !task.too_large.is_empty() || task.has_denied;
         task.is_running = false;
         return;
     }

@@ -14,7 +14,8 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::{ReadKept, ReplayJobs};
-use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Unique};
+use crate::engine::api::request::{AddJob, AddUnique, OnceAdded, Restriction, Unique};
+use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::effort::Effort;
 use crate::engine::store::Store;
@@ -28,8 +29,6 @@ const PAGE: u32 = 500;
 const PAUSE: Millis = Millis(1000);
 /// For how long a replay can be repeated without doubling what is done already.
 const REPEATABLE: Millis = Millis(86_400_000);
-/// How many replays a node knows, running or ended.
-const MOST_TASKS: usize = 100;
 /// The request for a job names its task, and in so many low bits its lane.
 const LANE_BITS: u32 = 24;
 /// How long a drain waits for a replay that makes no progress.
@@ -64,6 +63,7 @@ impl Replays {
 #[derive(Debug)]
 struct Task {
     number: u64,
+    restriction: Option<Box<Restriction>>,
     queue: Box<[u8]>,
     into: Box<[u8]>,
     name: Box<[u8]>,
@@ -101,11 +101,17 @@ struct Adding {
     next: Option<Ctime>,
 }
 
-impl Task {
+impl UserTask for Task {
+    fn restriction(&self) -> Option<&Restriction> {
+        self.restriction.as_deref()
+    }
+
     fn is_running(&self) -> bool {
         !matches!(self.stage, Stage::Ended)
     }
+}
 
+impl Task {
     fn state(&self) -> Reply {
         let state = match (self.is_running(), self.is_partial) {
             (true, _) => "running",
@@ -169,7 +175,7 @@ impl Replays {
         searches: &mut Searches,
         readings: &mut Readings,
         client: ClientId,
-        (queue, what): (&[u8], ReplayJobs<'_>),
+        (queue, what, restriction): (&[u8], ReplayJobs<'_>, Option<Box<Restriction>>),
         out: &mut Effects,
     ) {
         let tasks = &mut self.tasks;
@@ -188,11 +194,8 @@ impl Replays {
             return out.reply(client, Reply::Refused(Refusal::IsReplaying));
         }
         known.into_iter().for_each(|at| drop(tasks.remove(at)));
-        if tasks.len() >= MOST_TASKS {
-            match tasks.iter().position(|task| !task.is_running()) {
-                Some(at) => drop(tasks.remove(at)),
-                None => return out.reply(client, Reply::Refused(Refusal::TooManyReplays)),
-            }
+        if !task_limit::make_room(tasks, restriction.as_deref()) {
+            return out.reply(client, Reply::Refused(Refusal::TooManyReplays));
         }
         self.last_number += 1;
         let name = name.map_or_else(|| store.rt.now.0.to_string().into_bytes(), <[u8]>::to_vec);
@@ -200,6 +203,7 @@ impl Replays {
         let to = to.min(store.close_generation(queue));
         self.tasks.push(Task {
             number: self.last_number,
+            restriction,
             queue: queue.into(),
             into: into.into(),
             name: name.clone().into(),

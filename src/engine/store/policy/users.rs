@@ -5,16 +5,22 @@
 //! who would read the hashes of passwords and make themselves operators.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use super::ROWS;
-use super::map::{Cursor, PolicyMap, VALUE_BYTES};
+use super::map::{Cursor, PolicyMap};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
-use crate::engine::api::input::{UserRules, UsersChange};
+use crate::engine::api::input::{ChangedUser, UserRules, UsersChange};
 use crate::engine::store::Store;
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
+
+/// How many users of the file one piece of a walk has.
+const FILE_PIECE: usize = 1000;
+/// More than the stored rules of the default user before any change, which take no row.
+const DEFAULT_RULES_BYTES: usize = 32;
 
 /// What this node knows of users.
 #[derive(Debug, Default)]
@@ -22,15 +28,14 @@ pub(crate) struct UserRows {
     map: PolicyMap,
     /// What the file held when this node last read or wrote it. Stored as rows without a stamp.
     file: UserRules,
+    /// The changes of that which are not stored yet.
+    unsaved_file: Vec<PolicyRow>,
     /// Whether only nodes that know the secret can hear and speak.
     pub(crate) are_shared: bool,
     /// How often the map has changed.
     version: u64,
     changed: BTreeSet<Box<[u8]>>,
 }
-
-/// The name of a user, and its rules unless it was removed.
-pub(crate) type ChangedUser = (Box<[u8]>, Option<Box<[u8]>>);
 
 impl UserRows {
     pub(crate) fn new(rows: Vec<PolicyRow>) -> UserRows {
@@ -41,20 +46,32 @@ impl UserRows {
 
     /// Everything there is to store.
     pub(crate) fn rows(&self) -> impl Iterator<Item = RowRef<'_>> {
-        self.map.rows().chain(self.rows_of_file())
+        self.map.rows().chain(self.rows_of_file(None))
     }
 
-    /// Shows the next piece of that. False if none follows.
+    /// Shows the next piece of the users. False if none follows.
     pub(crate) fn visit_piece(&self, cursor: &mut Cursor, visit: &mut impl FnMut(RowRef<'_>)) -> bool {
-        let has_more = self.map.visit_piece(cursor, visit);
-        if !has_more {
-            self.rows_of_file().for_each(visit);
+        self.map.visit_piece(cursor, visit)
+    }
+
+    /// The same for the users of the file. `after` is the last one that was shown.
+    pub(crate) fn visit_piece_of_file(
+        &self,
+        after: &mut Option<Box<[u8]>>,
+        visit: &mut impl FnMut(RowRef<'_>),
+    ) -> bool {
+        let rows: Vec<RowRef<'_>> = self.rows_of_file(after.as_deref()).take(FILE_PIECE).collect();
+        let has_more = rows.len() == FILE_PIECE;
+        if let Some(last) = rows.last() {
+            *after = Some((*last.queue).into());
         }
+        rows.into_iter().for_each(visit);
         has_more
     }
 
-    fn rows_of_file(&self) -> impl Iterator<Item = RowRef<'_>> {
-        self.file.iter().map(|(name, rules)| RowRef {
+    fn rows_of_file<'a>(&'a self, after: Option<&[u8]>) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.file.range::<[u8], _>((from, Bound::Unbounded)).map(|(name, rules)| RowRef {
             queue: (&**name).into(),
             field: PolicyRow::USER,
             value: Some(rules),
@@ -72,7 +89,8 @@ impl UserRows {
     }
 
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<PolicyRow>> {
-        self.map.take_unsaved()
+        let of_file = std::mem::take(&mut self.unsaved_file);
+        self.map.take_unsaved().map(|rows| rows.into_iter().chain(of_file).collect())
     }
 
     /// What other nodes may hear, if there is anything.
@@ -110,10 +128,37 @@ impl Store {
         &self.users.file
     }
 
-    /// Whether there is room for these users. There is always room to remove one.
+    /// Whether there is room for these users. A full table still takes changes of existing users, up to a reserve. There is always
+    /// room to remove a user or to switch it off.
     pub(crate) fn has_room_for_users(&self, users: &UserRules) -> bool {
-        let bytes = users.iter().map(|(name, rules)| VALUE_BYTES + name.len() + rules.len()).sum();
-        users.is_empty() || self.users.map.has_room_for(bytes)
+        let map = &self.users.map;
+        let old_len = |name: &[u8]| {
+            map.value(name, PolicyRow::USER)
+                .map(<[u8]>::len)
+                .or((name == b"default").then_some(DEFAULT_RULES_BYTES))
+        };
+        // `off` is one byte longer than `on`.
+        let switches_off = |name: &[u8], rules: &[u8]| {
+            rules.starts_with(b"off")
+                && !map.value(name, PolicyRow::USER).is_some_and(|old| old.starts_with(b"off"))
+                && old_len(name).is_some_and(|len| rules.len() <= len + 1)
+        };
+        let growing = users.iter().filter(|(name, rules)| !switches_off(name, rules));
+        let bytes = growing.map(|(name, rules)| map.growth(name, PolicyRow::USER, rules)).sum();
+        map.has_room_for(bytes)
+            || (users.keys().all(|name| old_len(name).is_some()) && map.has_urgent_room_for(bytes))
+    }
+
+    /// Stores what the file of users now holds of these users.
+    pub(crate) fn note_users_in_file(&mut self, users: Vec<ChangedUser>) {
+        for (name, rules) in users {
+            match &rules {
+                Some(rules) => self.users.file.insert(name.clone(), rules.clone()),
+                None => self.users.file.remove(&name),
+            };
+            self.users.unsaved_file.push(row(name, rules, None));
+            self.storing_policies.not_later_than(UnixMillis(0));
+        }
     }
 
     /// Changes users, stores them and tells the other nodes.

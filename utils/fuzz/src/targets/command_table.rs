@@ -221,7 +221,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             }
             words
         }
-        Request::WaitJob(wait) => {
+        Request::WaitJob(wait, ..) => {
             let mut words = Words::new("WAITJOB");
             words.option("TIMEOUT", Some(wait.timeout.map_or(0, |timeout| timeout.0)));
             words.option("ANY", wait.any.then_some(""));
@@ -300,9 +300,9 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.option("COUNT", Some(request.count));
             words
         }
-        Request::Replay { queue, what } => replay(queue, what),
+        Request::Replay { queue, what, .. } => replay(queue, what),
         Request::Topic(request) => topic(request),
-        Request::Move { from, what } => {
+        Request::Move { from, what, .. } => {
             let mut words = on_queue("MOVE", from);
             match what {
                 MoveJobs::Start { to, count, rate, filter } => {

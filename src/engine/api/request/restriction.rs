@@ -1,0 +1,17 @@
+//! What the engine must know of a user with limited queues, for work that goes on after the request was checked.
+
+use crate::types::glob;
+
+/// The user that starts a MOVE or a REPLAY, and its permissions at that time.
+#[derive(Clone, Debug)]
+pub struct Restriction {
+    pub(crate) user: Box<[u8]>,
+    /// The patterns of the queues that it may add jobs to.
+    pub(crate) writable: Vec<Box<[u8]>>,
+}
+
+impl Restriction {
+    pub(crate) fn may_write(&self, queue: &[u8]) -> bool {
+        self.writable.iter().any(|pattern| glob::matches(pattern, queue))
+    }
+}

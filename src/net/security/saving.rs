@@ -1,0 +1,158 @@
+//! ACL SAVE, without stalling the event loop.
+//!
+//! A thread formats and writes a snapshot of the users. The node table then records what the file holds, a piece per iteration,
+//! so that the next start can tell edited lines from saved ones. The clients are answered after that.
+
+use std::ops::Bound;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
+use std::thread::{self, JoinHandle};
+
+use mio::Waker;
+
+use super::Security;
+use super::users::aclfile;
+use crate::acl::{User, Users};
+use crate::config::Configuration;
+use crate::engine::internal::{ChangedUser, Engine};
+use crate::engine::{ClientId, UserRules};
+use crate::net::durable;
+use crate::net::process::os_text;
+
+/// How many users one iteration compares with the record of the file.
+const PIECE: usize = 500;
+
+/// The save that is under way, and the next one.
+#[derive(Default)]
+pub(super) struct Saving {
+    stage: Stage,
+    /// Who waits for it.
+    clients: Vec<ClientId>,
+    /// Who has asked after its snapshot was taken.
+    next_clients: Vec<ClientId>,
+    writer: Option<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+enum Stage {
+    #[default]
+    Idle,
+    Writing(Receiver<Result<UserRules, String>>),
+    /// Looks for recorded users that the file lacks, behind this one.
+    Removing {
+        saved: UserRules,
+        after: Option<Box<[u8]>>,
+    },
+    /// Records the users that are left.
+    Recording(UserRules),
+}
+
+/// What the server must do for a save.
+pub(in crate::net) enum SaveStep {
+    /// Tell the engine what the file holds of these users.
+    Record(Vec<ChangedUser>),
+    /// Answer these clients.
+    Answer(Vec<ClientId>, Result<(), String>),
+}
+
+impl Saving {
+    pub(super) fn request(&mut self, client: ClientId) {
+        self.next_clients.push(client);
+    }
+
+    /// Whether the next iteration has something to do. The writer wakes the loop by itself.
+    pub(super) fn is_due(&self) -> bool {
+        match self.stage {
+            Stage::Idle => !self.next_clients.is_empty(),
+            Stage::Writing(_) => false,
+            Stage::Removing { .. } | Stage::Recording(_) => true,
+        }
+    }
+
+    /// Waits until the file is whole: it may be written in place.
+    pub(super) fn wait_for_file(&mut self) {
+        // A panic in any thread ends the process.
+        _ = self.writer.take().map(JoinHandle::join);
+    }
+
+    fn begin(&mut self, users: Vec<Arc<User>>, path: PathBuf, waker: Arc<Waker>) -> Result<(), String> {
+        let (sender, receiver) = mpsc::channel();
+        let writer = thread::Builder::new().name("acl-save".to_owned()).spawn(move || {
+            let users = Users::of(users);
+            let written = durable::update(&path, users.file().as_bytes()).map_err(|error| {
+                tracing::warn!(%error, path = %path.display(), "the users cannot be saved");
+                not_saved(&error)
+            });
+            // These fail only if the event loop has ended.
+            _ = sender.send(written.map(|()| users.rules()));
+            _ = waker.wake();
+        });
+        self.writer = Some(writer.map_err(|error| not_saved(&error))?);
+        self.stage = Stage::Writing(receiver);
+        Ok(())
+    }
+
+    fn finish(&mut self, result: Result<(), String>) -> SaveStep {
+        self.stage = Stage::Idle;
+        SaveStep::Answer(std::mem::take(&mut self.clients), result)
+    }
+}
+
+impl Drop for Saving {
+    fn drop(&mut self) {
+        self.wait_for_file();
+    }
+}
+
+impl Security {
+    /// Does the next bounded part of ACL SAVE, if one is under way.
+    pub(in crate::net) fn continue_saving(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        waker: &Arc<Waker>,
+    ) -> Option<SaveStep> {
+        let saving = &mut self.saving;
+        match &mut saving.stage {
+            Stage::Idle if saving.next_clients.is_empty() => None,
+            Stage::Idle => {
+                saving.clients = std::mem::take(&mut saving.next_clients);
+                let users = self.users.iter().cloned().collect();
+                let begun = aclfile(config).and_then(|path| saving.begin(users, path, Arc::clone(waker)));
+                begun.err().map(|why| saving.finish(Err(why)))
+            }
+            Stage::Writing(receiver) => match receiver.try_recv().ok()? {
+                Ok(saved) => {
+                    saving.stage = Stage::Removing { saved, after: None };
+                    self.has_empty_file = false;
+                    None
+                }
+                Err(why) => Some(saving.finish(Err(why))),
+            },
+            Stage::Removing { saved, after } => {
+                let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+                let recorded = engine.stored().users_in_file().range::<[u8], _>((from, Bound::Unbounded));
+                let names: Vec<&[u8]> = recorded.take(PIECE).map(|(name, _)| &**name).collect();
+                let gone = names.iter().filter(|name| !saved.contains_key(**name));
+                let gone = gone.map(|name| ((*name).into(), None)).collect();
+                match names.get(PIECE - 1) {
+                    Some(last) => *after = Some((*last).into()),
+                    None => saving.stage = Stage::Recording(std::mem::take(saved)),
+                }
+                Some(SaveStep::Record(gone))
+            }
+            Stage::Recording(saved) if saved.is_empty() => Some(saving.finish(Ok(()))),
+            Stage::Recording(saved) => {
+                let recorded = engine.stored().users_in_file();
+                let piece = std::iter::from_fn(|| saved.pop_first()).take(PIECE);
+                let changed = piece.filter(|(name, rules)| recorded.get(name) != Some(rules));
+                Some(SaveStep::Record(changed.map(|(name, rules)| (name, Some(rules))).collect()))
+            }
+        }
+    }
+}
+
+fn not_saved(error: &std::io::Error) -> String {
+    format!("the users cannot be saved: {}", os_text(error))
+}
