@@ -54,6 +54,7 @@ mod lifetime;
 mod logs;
 mod memory;
 mod memory_relief;
+mod meter;
 mod notify;
 mod orders;
 mod packaging;
