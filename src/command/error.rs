@@ -56,6 +56,8 @@ pub enum CommandError {
     KeyLength,
     /// ADDJOB has an option that only works together with DEDUP, and no DEDUP.
     KeyMissing,
+    /// The NAME of REPLAY is too long.
+    ReplayNameTooLong,
     /// ADDJOBS without BODIES.
     BodiesMissing,
     /// ADDJOBS with too many.
@@ -265,6 +267,7 @@ impl CommandError {
             CommandError::WindowNotADuration => "ERR WINDOW must be a duration such as 90, 10m or 7d",
             CommandError::ThenForm => THEN_FORM,
             CommandError::ResultTooLong => RESULT_LENGTH,
+            CommandError::ReplayNameTooLong => "ERR the NAME of a REPLAY has at most 1024 bytes",
             CommandError::TooManyAttributes => TOO_MANY_ATTRIBUTES,
             CommandError::MaxlenNotPositive => "ERR MAXLEN must be a positive number",
             CommandError::SyncAndAsync => {

@@ -79,9 +79,10 @@ impl CommandSpec {
         self.name == "addjob"
     }
 
-    /// Whether it may add jobs with bodies of the client's.
-    pub(crate) fn brings_bodies(&self) -> bool {
-        matches!(self.name, "addjob" | "addjobs" | "exec")
+    /// Whether it may add jobs with bodies of the client's when it has these arguments.
+    pub(crate) fn brings_bodies(&self, args: &Args<'_>) -> bool {
+        let has_successor = || args.iter().any(|word| word.eq_ignore_ascii_case(b"THEN"));
+        matches!(self.name, "addjob" | "addjobs" | "exec") || (self.name == "ackjob" && has_successor())
     }
 
     /// Whether it is GETJOB, whose reply hands jobs over.

@@ -6,6 +6,7 @@ use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::internal::Request;
 use crate::engine::{ReadKept, ReplayJobs, TopicRequest};
+use crate::types::extras::MAX_KEY;
 use crate::types::{Args, Ctime, Filter, parse_instant};
 
 const TOPIC: ArgDoc = ArgDoc::required("topic", ArgType::Text, "a topic, or a prefix followed by *");
@@ -211,7 +212,12 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let RangeOptions { from, to, filter, into, name, .. } = options;
     let list = args.list_from(0);
     let word = |at: usize| list.iter().nth(at);
-    let what = ReplayJobs::Start { from, to, into: into.and_then(word), filter, name: name.and_then(word) };
+    let name = name.and_then(word);
+    // The name is part of the key of every replayed job.
+    if name.is_some_and(|name| name.len() > MAX_KEY) {
+        return Err(CommandError::ReplayNameTooLong);
+    }
+    let what = ReplayJobs::Start { from, to, into: into.and_then(word), filter, name };
     Ok(Request::Replay { queue: word(1).unwrap_or_default(), what: Box::new(what) })
 }
 

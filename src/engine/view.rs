@@ -15,11 +15,11 @@ use crate::engine::runtime::handles::QueueId;
 use crate::engine::segments::{Segments, SegmentsMut};
 use crate::engine::store::Store;
 use crate::engine::store::journal::Walk;
+use crate::engine::store::memory::meter::Purpose;
 use crate::engine::store::memory::{MemoryLevel, MemoryUse};
 use crate::engine::store::policy::users::ChangedUser;
 use crate::engine::store::queue::Queue;
 use crate::engine::stored::Stored;
-use crate::types::extras::ENDED_IN;
 use crate::types::{Ended, JobId, NodeId};
 
 impl Engine {
@@ -58,9 +58,7 @@ impl Engine {
 
     /// The queue that a job is in or has ended in, if this node knows it.
     pub fn queue_of(&self, id: &JobId) -> Option<&[u8]> {
-        let of_job =
-            self.store.jobs.find(id).and_then(|index| self.store.queue_name_of(&self.store.jobs[index]));
-        of_job.or_else(|| self.store.outcomes.get(id)?.extras.get(ENDED_IN))
+        self.store.queue_of(id)
     }
 
     /// The nodes that this one knows, as CLUSTER NODES shows them.
@@ -249,8 +247,12 @@ pub(crate) struct PolicyView<'a>(&'a Store);
 impl PolicyView<'_> {
     /// Whether a user of some queues stays within its share of the policy map with this request. `is_own` tells its names.
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
-        qconf::bytes_stored_by(self.0, request)
-            .is_none_or(|bytes| self.0.queues.policies.has_share_for(bytes, is_own))
+        qconf::stored_by(self.0, request).is_none_or(|stored| {
+            let (store, policies) = (self.0, &self.0.queues.policies);
+            let fits = |tenant: &[u8]| store.check_tenant(tenant, Purpose::Settings, stored.cost()).is_ok();
+            policies.has_share_for(stored.bytes, is_own)
+                && policies.told(stored.name).tenants.iter().all(|name| fits(name))
+        })
     }
 
     /// The queue of the schedule with this name.

@@ -13,6 +13,7 @@ const GROUP_UNCONFIRMED: &str =
     "ERR GROUP keeps its order by confirmations and leases; leave ASYNC and RETRY 0 away";
 const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
 const QUEUE_FULL: &str = "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later";
+const TENANT_OVERHEAD_FULL: &str = "FULL Tenant has no room for more job records, queues or blocked clients (tenant-max-bytes of QCONF), try later";
 const TENANT_FULL: &str =
     "FULL Tenant has no room for new jobs (tenant-max-jobs, tenant-max-bytes of QCONF), try later";
 const TENANT_TOO_FAST: &str = "FULL Tenant adds jobs too fast (tenant-rate of QCONF), try later";
@@ -60,6 +61,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::QueueTooLong => "MAXLEN Queue is already longer than the specified MAXLEN count",
         Refusal::QueueFull => QUEUE_FULL,
         Refusal::TenantFull => TENANT_FULL,
+        Refusal::TenantOverheadFull => TENANT_OVERHEAD_FULL,
         Refusal::TenantTooFast => TENANT_TOO_FAST,
         Refusal::Paused => "PAUSED Queue paused in input, try later",
         Refusal::Cancelled => "CANCELLED Somebody has ended this job, stop working on it",

@@ -79,7 +79,7 @@ pub(crate) fn admit(
     }
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.says_more && origin.obeys_limits() {
-        store.check_tenants(&policy, usage_of(&job, stored), source)?;
+        store.check_tenants(&policy, (usage_of(&job, stored), &job.extras), source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.has_length_limit();
     if origin.obeys_limits() && (policy.pause.input || has_limit && origin != Origin::Replacement) {
@@ -96,6 +96,7 @@ pub(crate) fn admit(
     if policy.says_more {
         if origin.obeys_limits() {
             store.check_memory_for(&job.extras, usage_of(&job, batch))?;
+            store.check_tenants_for_records(&policy, &job, usage_of(&job, batch), source)?;
         }
         if source.is_none() {
             store.charge_tenants(&policy, batch.map_or(1, |batch| batch.jobs));

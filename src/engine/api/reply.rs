@@ -362,6 +362,8 @@ pub enum Refusal {
     QueueFull,
     /// The queues of a tenant together hold as many jobs or bytes as they may.
     TenantFull,
+    /// The records, queues or blocked requests of a tenant take as many bytes as they may.
+    TenantOverheadFull,
     /// Clients add jobs to the queues of a tenant faster than they may.
     TenantTooFast,
     /// The queue is paused in input.
@@ -455,7 +457,9 @@ impl Refusal {
             Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",
             Refusal::Paused => "the queue is paused",
             Refusal::QueueFull | Refusal::QueueTooLong => "the queue is full",
-            Refusal::TenantFull | Refusal::TenantTooFast => "the tenant is over its quota",
+            Refusal::TenantFull | Refusal::TenantOverheadFull | Refusal::TenantTooFast => {
+                "the tenant is over its quota"
+            }
             Refusal::AtMostOnceReplicated => "RETRY 0 needs REPLICATE 1",
             Refusal::TopicAtMostOnce => "a topic takes no job with RETRY 0",
             Refusal::GroupUnconfirmed => "GROUP excludes RETRY 0 and ASYNC",

@@ -5,6 +5,8 @@
 //!
 //! Invariants: a client waits at most once; a line counts exactly its places that are not void.
 
+mod claims;
+
 use super::Delivery;
 use super::patterns::{LOOK_AGAIN, MOST_LINES, PatternWait};
 use super::routing::matching::POLL;
@@ -16,9 +18,11 @@ use crate::engine::api::request::{GetJob, Wait, With};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
+use crate::engine::store::memory::meter::Reservation;
 use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{Millis, UnixMillis};
+use claims::{LINE_BYTES, claim_for, reserve_lines};
 
 #[derive(Debug)]
 struct Waiter {
@@ -32,6 +36,7 @@ struct Waiter {
     polls: Option<Box<Vec<QueueId>>>,
     /// What the client goes on with at the deadline, if that is not the end of its wait.
     next: Option<Box<Next>>,
+    reservation: Reservation,
 }
 
 /// What a client goes on with after waiting in vain.
@@ -196,8 +201,10 @@ impl Delivery {
         next: Next,
         out: &mut Effects,
     ) {
+        let reservation = store.grant(claim_for(store, &[queue], &next));
         let (deadline, next) = (store.rt.now + PERMIT_TIMEOUT, Some(Box::new(next)));
-        let waiter = Waiter { client, queues: [queue].into(), deadline, with, lease, polls: None, next };
+        let waiter =
+            Waiter { client, queues: [queue].into(), deadline, with, lease, polls: None, next, reservation };
         let key = self.join_lines(store, waiter, out);
         self.waiters.for_permits.push((queue, key));
     }
@@ -219,7 +226,7 @@ impl Delivery {
             if found.is_some_and(|(_, queue)| queue.has_next()) {
                 continue;
             }
-            let id = store.queues.intern(name);
+            let Some(id) = store.intern_if_room(name) else { continue };
             store.queues.open(id, store.rt.now);
             self.need(store, id, Need::Clients, out);
         }
@@ -321,22 +328,17 @@ impl Delivery {
             Wait::Forever => UnixMillis::NEVER,
             Wait::For(span) => store.rt.now + span,
         };
-        let mut names: Vec<QueueId> = Vec::new();
-        for name in queues {
-            if store.refuses_waiting() && store.queues.find(name).is_none() {
-                return out.reply(client, Reply::Refused(Refusal::OutOfMemory));
-            }
-            let id = store.queues.intern(name);
-            store.queues.open(id, store.rt.now);
-            names.push(id);
-        }
+        let (mut names, reservation) = match reserve_lines(store, queues) {
+            Ok(reserved) => reserved,
+            Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
+        };
         // A queue may be named twice, but a client stands in each line once.
         let polls = (wait == Wait::Moment).then(|| Box::new(names.iter().rev().copied().collect()));
         names.sort_unstable();
         names.dedup();
         self.join_lines(
             store,
-            Waiter { client, queues: names.into(), deadline, with, lease, polls, next: None },
+            Waiter { client, queues: names.into(), deadline, with, lease, polls, next: None, reservation },
             out,
         );
     }
@@ -354,10 +356,11 @@ impl Delivery {
         queues.sort_unstable();
         queues.dedup();
         let (with, lease, queues) = (pattern.with, pattern.lease, queues.into_boxed_slice());
-        let next = Some(Box::new(Next::Pattern(pattern)));
+        let next = Next::Pattern(pattern);
+        let (reservation, next) = (store.grant(claim_for(store, &queues, &next)), Some(Box::new(next)));
         self.join_lines(
             store,
-            Waiter { client, queues, deadline: until, with, lease, polls: None, next },
+            Waiter { client, queues, deadline: until, with, lease, polls: None, next, reservation },
             out,
         )
     }
@@ -381,7 +384,7 @@ impl Delivery {
         queue.line.join(key, false);
         let (before, behind) = waiter.queues.split_at(waiter.queues.partition_point(|queue| *queue < name));
         waiter.queues = [before, &[name], behind].concat().into();
-        store.memory.waiters += LINE_BYTES;
+        store.extend(&mut waiter.reservation, LINE_BYTES);
         if !store.nodes.is_alone() {
             self.keep_asking(store, name, out);
             store.ready.push(name);
@@ -391,7 +394,6 @@ impl Delivery {
 
     fn join_lines(&mut self, store: &mut Store, waiter: Waiter, out: &mut Effects) -> WaiterKey {
         let (queues, deadline, is_poll) = (waiter.queues.clone(), waiter.deadline, waiter.polls.is_some());
-        store.memory.waiters += waiter_bytes(&queues);
         let client = waiter.client;
         let key = self.waiters.insert(waiter);
         store.rt.blocked.insert_until(client, WaitsFor::Job(key.slot), deadline);
@@ -419,7 +421,7 @@ impl Delivery {
 
     /// The client waits no longer: takes it out of all lines.
     fn unblock(&mut self, store: &mut Store, slot: u32) -> Waiter {
-        let waiter = self.waiters.remove(slot);
+        let mut waiter = self.waiters.remove(slot);
         store.rt.blocked.remove(waiter.client);
         if let Some(next) = waiter.next.as_deref() {
             self.waiters.for_permits.retain(|(_, key)| key.slot != slot);
@@ -427,7 +429,7 @@ impl Delivery {
                 self.patterns.leave(store, pattern);
             }
         }
-        store.memory.waiters -= waiter_bytes(&waiter.queues);
+        store.release(std::mem::take(&mut waiter.reservation));
         for name in &waiter.queues {
             let queue = store.queues.queue_mut(*name).expect("a queue with waiting clients stays");
             queue.line.leave(waiter.polls.is_some(), |key| self.waiters.is_live(key));
@@ -536,13 +538,4 @@ pub(super) fn awaits_permit(store: &Store, name: QueueId) -> bool {
     let Some(queue) = store.queues.queue(name).filter(|queue| queue.lacks_permit()) else { return false };
     queue.limiter().is_some_and(|limiter| limiter.expects_answers(store.rt.now))
         && store.coordinator(name).is_some_and(|node| node != store.nodes.me())
-}
-
-/// What a place in a line counts against the memory limit.
-const LINE_BYTES: usize = size_of::<QueueId>() + size_of::<WaiterKey>();
-
-fn waiter_bytes(queues: &[QueueId]) -> usize {
-    const FIXED: usize =
-        size_of::<Slot>() + size_of::<(UnixMillis, u32)>() + size_of::<(ClientId, u32)>() + 32;
-    FIXED + queues.len() * LINE_BYTES
 }

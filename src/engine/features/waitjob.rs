@@ -14,6 +14,7 @@ use crate::engine::api::request::WaitJob;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
+use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
 use crate::types::extras::KEPT;
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -62,6 +63,7 @@ struct Wait {
     asks_holders_at: UnixMillis,
     /// How many jobs the current poll has asked about.
     asked: u64,
+    reservation: Reservation,
 }
 
 impl Wait {
@@ -114,11 +116,14 @@ impl EndWaits {
         request: &WaitJob<'_>,
         out: &mut Effects,
     ) {
+        let reservation = match store.reserve(claim_for(store, request)) {
+            Ok(reservation) => reservation,
+            Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
+        };
         let ids: Vec<JobId> = request.ids.iter().filter_map(|text| JobId::parse(text).ok()).collect();
         let deadline = request.timeout.map_or(UnixMillis::NEVER, |timeout| store.rt.now + timeout);
         store.rt.blocked.insert_until(client, WaitsFor::Outcomes, deadline);
         store.rt.work_by(deadline);
-        store.memory.waiters += ids.len() * JOB_BYTES;
         for id in &ids {
             store.outcomes.watch(*id, client);
         }
@@ -135,6 +140,7 @@ impl EndWaits {
             polled_at: now,
             asks_holders_at: now,
             asked: 0,
+            reservation,
         };
         self.by_client.insert(client, wait);
         // A lone node can answer at once if all jobs have ended, and needs no message for that.
@@ -279,7 +285,7 @@ impl EndWaits {
         let Some(wait) = self.by_client.remove(&client) else { return };
         self.polls.remove(&(wait.poll_at, client));
         store.rt.blocked.remove(client);
-        store.memory.waiters -= wait.ids.len() * JOB_BYTES;
+        store.release(wait.reservation);
         for id in &wait.ids {
             store.outcomes.unwatch(*id, client);
         }
@@ -306,6 +312,20 @@ impl EndWaits {
             polled += self.poll_for_ends(store, client, JOBS_PER_STEP, out).max(1);
         }
     }
+}
+
+/// Each job is charged to the tenants of its queue. One that is unknown here goes with the nearest known job.
+fn claim_for(store: &Store, request: &WaitJob<'_>) -> Claim {
+    let (mut claim, mut last, mut jobs) = (Claim::default(), None, 0);
+    for id in request.ids.iter().filter_map(|text| JobId::parse(text).ok()) {
+        let queue = store.queue_of(&id).or(last);
+        if last.is_some() && queue != last {
+            claim.add(store, last, Cost::wait(std::mem::take(&mut jobs) * JOB_BYTES));
+        }
+        (last, jobs) = (queue, jobs + 1);
+    }
+    claim.add(store, last, Cost::wait(jobs * JOB_BYTES));
+    claim
 }
 
 /// Whether a node that may hold the job cannot be asked: one that has not failed yet, or the one that added the job.

@@ -28,17 +28,55 @@ const WORTH_COPYING: Millis = Millis(1000);
 const BURST: usize = 200;
 const REST: Millis = Millis(10);
 const LOOKS_AT_ONCE: usize = 2000;
+/// From this size on a job counts against the transfer window. A burst of smaller ones is below a megabyte.
+const LARGE_BODY: usize = 4096;
+/// Replicas that are not confirmed in this time were refused or lost, and count no more.
+const CONFIRMED_WITHIN: Millis = Millis(2000);
 
 /// The jobs that may lack replicas, by the time of their next attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     due: BinaryHeap<Reverse<(UnixMillis, JobIndex)>>,
     rests_until: UnixMillis,
+    /// The large jobs whose replicas are on their way, and the sum of their bytes.
+    unconfirmed: Vec<Sent>,
+    unconfirmed_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Sent {
+    id: JobId,
+    bytes: u64,
+    at: UnixMillis,
 }
 
 impl Repairs {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         self.due.peek().map(|Reverse((at, _))| self.rests_until.max(*at))
+    }
+
+    /// Whether the replicas on their way fill the transfer window. They are in memory until a link has sent them.
+    fn is_window_full(&mut self, store: &Store) -> bool {
+        if self.unconfirmed_bytes <= store.transfer_window() {
+            return false;
+        }
+        self.unconfirmed.retain(|sent| {
+            store.rt.now.since(sent.at) < CONFIRMED_WITHIN
+                && store.jobs.find(&sent.id).is_some_and(|index| needs_repair(store, &store.jobs[index]))
+        });
+        self.unconfirmed_bytes = self.unconfirmed.iter().map(|sent| sent.bytes).sum();
+        // With half of the window free, the list is not searched again for each job.
+        self.unconfirmed_bytes > store.transfer_window() / 2
+    }
+
+    fn note_sent(&mut self, store: &Store, index: JobIndex) {
+        let job = &store.jobs[index];
+        let len = job.body.len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len();
+        if len >= LARGE_BODY {
+            let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
+            self.unconfirmed.push(Sent { id: job.id, bytes, at: store.rt.now });
+            self.unconfirmed_bytes += bytes;
+        }
     }
 
     fn list(&mut self, store: &mut Store, index: JobIndex, delay: Millis) {
@@ -100,7 +138,7 @@ impl Replicator {
             if self.repairs.next_deadline().is_none_or(|at| at > now) {
                 break;
             }
-            if copied == BURST || store.spiller.are_reads_behind {
+            if copied == BURST || store.spiller.are_reads_behind || self.repairs.is_window_full(store) {
                 self.repairs.rests_until = now + REST;
                 break;
             }
@@ -111,7 +149,7 @@ impl Replicator {
             }
         }
         if self.repairs.due.is_empty() {
-            self.repairs.due = BinaryHeap::new();
+            self.repairs = Repairs { rests_until: self.repairs.rests_until, ..Repairs::default() };
         }
     }
 
@@ -130,6 +168,7 @@ impl Replicator {
         let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         store.jobs[index].flags.set_tries(tries + 1);
         copy::copy_to_more(store, index, others, out);
+        self.repairs.note_sent(store, index);
         self.repairs.list(store, index, RETRY.delay(tries));
         true
     }

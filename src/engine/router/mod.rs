@@ -1,5 +1,6 @@
 //! `Engine`: hands each input to its owner, and ends each step.
 
+mod claims;
 mod events;
 mod inbox;
 mod membership;
@@ -10,7 +11,7 @@ use crate::engine::admission::add;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{ClientId, Control, Input};
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::reply::Reply;
 use crate::engine::api::request::Request;
 use crate::engine::api::settings::EngineSettings;
 use crate::engine::delivery::Delivery;
@@ -60,7 +61,7 @@ impl Engine {
     pub fn step(&mut self, now: UnixMillis, input: Input<'_>, out: &mut Effects) {
         self.begin_step(now);
         match input {
-            // What is asked for with every job has a short way. GETJOB needs no memory, and ADDJOB checks it itself.
+            // What is asked for with every job has a short way. GETJOB and ADDJOB ask the meter themselves.
             Input::Request { client, request: Request::GetJob(request) } => {
                 self.delivery.get_job(&mut self.store, client, &request, out);
             }
@@ -70,8 +71,10 @@ impl Engine {
             {
                 add::add_job(&mut self.store, &mut self.replicator, client, request, out);
             }
-            Input::Request { client, ref request } if self.store.lacks_memory_for(request) => {
-                out.reply(client, Reply::Refused(Refusal::OutOfMemory));
+            Input::Request { client, ref request }
+                if let Some(refusal) = claims::refusal_of(&mut self.store, request) =>
+            {
+                out.reply(client, Reply::Refused(refusal));
             }
             Input::Request { client, request: Request::AckJob { ids, result } } => {
                 let reply = self.replicator.ack_jobs(&mut self.store, ids, result, out);
@@ -351,7 +354,7 @@ impl Engine {
             Request::QLen { queue } => inspect::queue_len(&self.store, queue),
             Request::QPeek { queue, count } => inspect::peek(&self.store, queue, count, out),
             Request::QStat { queue } => inspect::queue_stat(&self.store, queue),
-            Request::QScan(request) => scan::scan_queues(&self.store, &request),
+            Request::QScan(request) => scan::scan_queues(&self.store, &request, out),
             Request::JScan(request) => scan::scan_jobs(&self.store, &request, out),
             _ => unreachable!("the caller has handled the others"),
         }

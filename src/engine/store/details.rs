@@ -9,13 +9,19 @@ use crate::engine::api::body::JobBody;
 use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::extras::FIRST_DELAY;
+use crate::types::extras::{ENDED_IN, FIRST_DELAY};
 use crate::types::{ArgList, Ctime, JobId, Millis, NodeId, NodeSet, UnixMillis};
 
 impl Store {
     /// The queue name of a job, which is absent only in the record of an unknown job's acknowledgement.
     pub(crate) fn queue_name_of(&self, job: &Job) -> Option<&[u8]> {
         (job.queue != QueueId::NONE).then(|| self.queues.name(job.queue))
+    }
+
+    /// The queue of a job or of its outcome.
+    pub(crate) fn queue_of(&self, id: &JobId) -> Option<&[u8]> {
+        let of_job = self.jobs.find(id).and_then(|index| self.queue_name_of(&self.jobs[index]));
+        of_job.or_else(|| self.outcomes.get(id)?.extras.get(ENDED_IN))
     }
 
     pub(crate) fn show(&self, id: Option<JobId>) -> Reply {

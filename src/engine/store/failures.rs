@@ -8,6 +8,7 @@
 
 use super::Store;
 use super::journal::Change;
+use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::Extras;
@@ -59,21 +60,29 @@ impl Store {
 
     /// A worker says why it could not do the job.
     pub(crate) fn record_error(&mut self, index: JobIndex, error: &[u8]) {
-        if !self.exceeds_hard_limit() {
-            self.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)]);
-        }
+        self.record_failure(index, LAST_ERROR, &error[..error.len().min(extras::MAX_ERROR_BYTES)]);
     }
 
+    /// A text for which there is no room is dropped.
     fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
-        self.jobs.set_extra(index, tag, value);
+        if tag == LAST_ERROR && !self.has_room_for_note(index, tag, value) {
+            return;
+        }
+        self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
         self.mark_changed(index, Change::New);
+    }
+
+    /// Whether a job may get this text in place of the one that it has under the tag.
+    pub(crate) fn has_room_for_note(&self, index: JobIndex, tag: Tag, text: &[u8]) -> bool {
+        let more = text.len().saturating_sub(self.jobs.extras_at(index).get(tag).map_or(0, <[u8]>::len));
+        let policy = || self.policy_by_name(None, self.queue_name_of(&self.jobs[index]).unwrap_or_default());
+        more == 0 || self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
     }
 
     /// Takes over what the owner has recorded.
     pub(crate) fn adopt_failures(&mut self, index: JobIndex, told: &Extras<'_>) {
         for (tag, value) in told.iter().filter(|(tag, _)| [DELIVERIES, LAST_ERROR].contains(tag)) {
-            let fits = value.len() <= extras::MAX_ERROR_BYTES && !self.exceeds_hard_limit();
-            if fits && self.jobs.extras_at(index).get(tag) != Some(value) {
+            if value.len() <= extras::MAX_ERROR_BYTES && self.jobs.extras_at(index).get(tag) != Some(value) {
                 self.record_failure(index, tag, value);
             }
         }
@@ -87,16 +96,12 @@ impl Store {
         }
         for tag in [TIMEOUTS, DELIVERIES, LAST_ERROR] {
             let own = self.jobs.extras(&self.jobs[index]);
-            let is_news = if tag != LAST_ERROR {
-                other.number(tag) > own.number(tag)
-            } else {
-                own.get(tag).is_none() && !self.exceeds_hard_limit()
-            };
+            let is_news =
+                if tag != LAST_ERROR { other.number(tag) > own.number(tag) } else { own.get(tag).is_none() };
             if let Some(value) =
                 other.get(tag).filter(|value| is_news && value.len() <= extras::MAX_ERROR_BYTES)
             {
-                self.jobs.set_extra(index, tag, value);
-                self.mark_changed(index, Change::New);
+                self.record_failure(index, tag, value);
             }
         }
     }

@@ -244,6 +244,10 @@ impl JobTable {
         self.extras.bytes()
     }
 
+    pub(super) fn reserved_for(&self, job: JobIndex) -> usize {
+        self.extras.reserved_for(job)
+    }
+
     pub(super) fn reserved_bytes(&self) -> usize {
         self.extras.reserved_bytes()
     }

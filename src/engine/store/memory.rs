@@ -5,6 +5,7 @@
 //! or have begun to send, has limits of its own and does not count: it must not make a node refuse jobs.
 
 pub(crate) mod bodies;
+pub(crate) mod meter;
 mod reservations;
 
 use super::Store;
@@ -14,8 +15,6 @@ use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
 use super::spill::segments::Segments;
 use crate::engine::api::body::JobBody;
-use crate::engine::api::request::Request;
-use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::api::settings::EvictionPolicy;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::{EndReason, MemoryParts, Millis, UnixMillis};
@@ -228,50 +227,9 @@ impl Store {
         self.memory_level() == MemoryLevel::Critical
     }
 
-    /// What workers may use above `maxmemory` while they drain a full node.
+    /// What workers may use above `maxmemory` while they drain a full node. The sum is the hard limit.
     pub(super) fn headroom(&self) -> u64 {
         (self.rt.settings.maxmemory / 10).max(LEAST_HEADROOM)
-    }
-
-    fn hard_limit(&self) -> u64 {
-        self.rt.settings.maxmemory.saturating_add(self.headroom())
-    }
-
-    /// Whether the headroom is used up too. Then the node stores no more notes of workers, such as the errors of NACK.
-    pub(crate) fn exceeds_hard_limit(&self) -> bool {
-        self.rt.settings.maxmemory > 0 && self.used_memory() > self.hard_limit()
-    }
-
-    /// Whether blocked clients and the queues that they create have had their share of a node that is beyond its hard limit.
-    pub(crate) fn refuses_waiting(&self) -> bool {
-        (self.queues.bytes() + self.memory.waiters) as u64 > self.headroom() && self.exceeds_hard_limit()
-    }
-
-    /// Frees memory if it is short. True if the request is refused for what it would store.
-    ///
-    /// Requests that add jobs are left to admission.
-    #[inline]
-    pub(crate) fn lacks_memory_for(&mut self, request: &Request<'_>) -> bool {
-        // In a cluster, the acknowledgement of an unknown job is stored.
-        let only_frees = matches!(request, Request::AckJob { result: None, .. }) && self.nodes.is_alone();
-        !only_frees && self.refuses_request(request)
-    }
-
-    #[inline(never)]
-    fn refuses_request(&mut self, request: &Request<'_>) -> bool {
-        if self.is_short_of_memory() {
-            self.free_memory();
-        }
-        match request {
-            Request::AckJob { ids, result: Some(result) } => {
-                self.refuses_results(ids.iter().count() * result.len())
-            }
-            Request::Fenced(fenced, ..) => {
-                matches!(fenced.act, FencedAct::Ack { result: Some(result) } if self.refuses_results(result.len()))
-            }
-            Request::WaitJob(_) => self.memory.waiters as u64 > self.headroom() && self.exceeds_hard_limit(),
-            _ => false,
-        }
     }
 
     /// Frees the tombstones that nobody is told of any more.
@@ -307,7 +265,8 @@ impl Store {
 
     /// When the next queue is to be considered. Under pressure the sweep begins at once, whatever caused it.
     pub(crate) fn next_idle_check(&self) -> Option<UnixMillis> {
-        let pressing = self.may_have_idle_queues() && self.memory_level() > MemoryLevel::Normal;
+        let pressing = self.may_have_idle_queues()
+            && (self.memory_level() > MemoryLevel::Normal || self.queues.ledger.has_crowded_tenants());
         let sweep = pressing.then(|| self.memory.sweep_at.unwrap_or(self.rt.now));
         [self.queues.next_idle_check(), sweep].into_iter().flatten().min()
     }
@@ -317,7 +276,7 @@ impl Store {
         self.queues.next_idle_check().is_some()
     }
 
-    /// Removes queues that nobody has used for long; sooner while memory is short.
+    /// Removes queues that nobody has used for long; sooner while the node or their tenant is short of memory.
     pub(crate) fn retire_idle_queues(&mut self) {
         for _ in 0..IDLE_QUEUES_PER_ADVANCE {
             if !self.queues.consider_idle(self.rt.now) {
@@ -326,6 +285,7 @@ impl Store {
         }
         let level = if self.may_have_idle_queues() { self.memory_level() } else { MemoryLevel::Normal };
         let idle = match level {
+            MemoryLevel::Normal if self.queues.ledger.has_crowded_tenants() => IDLE_TIME,
             MemoryLevel::Normal => {
                 self.memory.sweep_at = None;
                 return;
@@ -333,13 +293,16 @@ impl Store {
             MemoryLevel::High => IDLE_TIME_HIGH,
             MemoryLevel::Critical => IDLE_TIME_CRITICAL,
         };
-        debug_assert!(idle < IDLE_TIME);
         if self.memory.sweep_at.is_some_and(|at| at > self.rt.now) {
             return;
         }
         self.release_old_tombstones();
         for _ in 0..SWEEP_QUEUES.min(self.queues.slots()) {
             self.memory.sweep = (self.memory.sweep + 1) % self.queues.slots();
+            let is_crowded = self.queues.ledger.has_crowded_tenants()
+                && (self.queues.slot(self.memory.sweep))
+                    .is_some_and(|(id, _)| self.queues.ledger.is_crowded(self.queues.name(id)));
+            let idle = if is_crowded { IDLE_TIME_CRITICAL } else { idle };
             self.queues.remove_if_idle(self.memory.sweep, self.rt.now, idle);
         }
         self.memory.sweep_at = Some(self.rt.now + SWEEP_PERIOD);

@@ -5,9 +5,8 @@
 
 use super::Store;
 use super::job::Job;
+use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
-use super::tenants::Usage;
-use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::JobId;
 use crate::types::extras::{MAX_PROGRESS, PROGRESS};
@@ -44,15 +43,11 @@ impl Store {
         } else {
             extras.without(PROGRESS).to_static()
         };
-        self.tenants_lose(index);
-        self.jobs.set_extras(index, extras);
-        self.tenants_gain(index);
+        self.change_extras(index, |jobs| jobs.set_extras(index, extras));
     }
 
     fn has_room_for_progress(&self, index: JobIndex, bytes: usize) -> bool {
-        let more = Usage { jobs: 0, bytes: bytes as u64 };
-        let quota = self.check_tenants(&self.policy(self.jobs[index].queue), more, None);
-        !self.is_short_of_memory() && quota != Err(Refusal::TenantFull)
+        self.check_room(Purpose::Progress, &self.policy(self.jobs[index].queue), Cost::payload(bytes)).is_ok()
     }
 }
 

@@ -6,6 +6,7 @@
 //! Invariants: every name is in the index exactly once; a name without queue and without jobs is gone; a queue
 //! that is empty, open and without waiting clients has an entry in `idle`.
 
+pub(crate) mod ledger;
 mod prefixes;
 pub(crate) mod scan_order;
 
@@ -21,6 +22,7 @@ use super::queue::Queue;
 use super::sharded::{Hashed, ShardedTable};
 use crate::engine::runtime::handles::QueueId;
 use crate::types::{Millis, UnixMillis};
+use ledger::Ledger;
 use prefixes::Prefixes;
 use scan_order::ScanOrder;
 
@@ -98,6 +100,7 @@ pub(crate) struct QueueTable {
     idle: BTreeSet<(UnixMillis, QueueId)>,
     prefixes: Prefixes,
     scan_order: ScanOrder,
+    pub(super) ledger: Ledger,
     #[cfg(test)]
     pub(crate) slots_visited: std::cell::Cell<usize>,
     /// What queues are told to do, those too that do not exist.
@@ -126,6 +129,7 @@ impl QueueTable {
             idle: BTreeSet::new(),
             prefixes: Prefixes::default(),
             scan_order: ScanOrder::default(),
+            ledger: Ledger::default(),
             #[cfg(test)]
             slots_visited: Default::default(),
             policies: PolicyMap::default(),
@@ -229,6 +233,7 @@ impl QueueTable {
             }
         };
         self.bytes += NAME_BYTES + entry.name.bytes().len();
+        self.ledger.book(id, name, u64::strict_add);
         self.entries[id.0 as usize] = Some(entry);
         self.index.insert(Indexed { hash: self.hash(name), id });
         id
@@ -378,6 +383,7 @@ impl QueueTable {
     fn remove_name(&mut self, id: QueueId) {
         let name = self.entries[id.0 as usize].take().expect("a name is removed once").name;
         self.bytes -= NAME_BYTES + name.bytes().len();
+        self.ledger.book(id, name.bytes(), u64::strict_sub);
         self.free.push(id.0);
         let hash = self.hash(name.bytes());
         self.index.remove(hash, |found| found.id == id).expect("every name is in the index");
@@ -389,6 +395,7 @@ impl QueueTable {
         self.free.clear();
         self.index = ShardedTable::default();
         self.idle.clear();
+        self.ledger.forget_names();
         (self.prefixes, self.scan_order, self.sweep) = Default::default();
         self.queues = 0;
         self.bytes = 0;

@@ -142,13 +142,13 @@ impl Store {
     /// Takes a job that is new in the table into account. Workers may have it.
     fn take_in(&mut self, index: JobIndex, extras: Extras<'static>, flags: u8, queued: bool) {
         self.jobs.set_extras(index, extras);
+        if self.jobs[index].has_extras() {
+            self.reserve_memory_for(index);
+        }
         self.account_for(index);
         self.restore_flags(index, flags, queued);
         self.hold_group_places(index);
         self.share_restored_body(index);
-        if self.jobs[index].has_extras() {
-            self.reserve_memory_for(index);
-        }
         self.restoring.set_queued(index, queued);
     }
 

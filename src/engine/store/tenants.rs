@@ -4,6 +4,9 @@
 //! Each node counts the jobs that it holds, copies included, and refuses its own clients. It never refuses a copy, a dead letter or
 //! a job that moves: those jobs were promised already.
 //!
+//! `tenant-max-bytes` limits the payload. It also limits each other account of [`Cost`], but those have at least
+//! [`LEAST_OVERHEAD`], so that a small quota still admits as many bytes of bodies as it says.
+//!
 //! A new tenant may have jobs. A pass counts them in pieces, and the books follow only the slots that the pass has left behind.
 //!
 //! Invariant: the usage of a tenant is that of its jobs that are not over and lie before its cursor, and of all outcomes of its
@@ -12,17 +15,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Store;
+use super::heap::block_bytes;
 use super::job::Job;
 use super::job_scan::JobScan;
 use super::job_table::JobTable;
+use super::job_table::groups::GROUPED_JOB_BYTES;
+use super::memory::meter::{Cost, Purpose};
 use super::outcomes::{Outcome, Outcomes};
 use super::phase::Phase;
+use super::slot_map::SlotMap;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::extras::{ATTRIBUTES, ENDED_IN, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
+use crate::types::extras::{ATTRIBUTES, ENDED_IN, GROUP, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
 use crate::types::{Extras, JobId};
+
+/// The least limit on a tenant's records and queues, on its blocked requests, and on its settings.
+const LEAST_OVERHEAD: u64 = 1 << 20;
 
 /// Jobs, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,20 +52,37 @@ impl Usage {
         self.bytes -= job.body.len() as u64;
     }
 
-    /// What one job costs its tenants: its body, its attributes and its progress.
-    fn of_job(jobs: &JobTable, job: &Job) -> Usage {
-        let len = |tag| jobs.extras(job).get(tag).map_or(0, <[u8]>::len);
-        Usage { jobs: 1, bytes: (job.body.len() + len(ATTRIBUTES) + len(PROGRESS)) as u64 }
-    }
-
     pub(crate) fn gain(&mut self, more: Usage) {
         self.jobs += more.jobs;
         self.bytes += more.bytes;
     }
+}
 
-    fn lose(&mut self, less: Usage) {
-        self.jobs -= less.jobs;
-        self.bytes -= less.bytes;
+/// The extras that count as payload.
+fn payload_bytes(extras: &Extras<'_>) -> usize {
+    [ATTRIBUTES, PROGRESS].into_iter().filter_map(|tag| extras.get(tag)).map(<[u8]>::len).sum()
+}
+
+/// What a job with these extras takes beside its payload. Every other extra counts here, whatever its tag.
+pub(super) fn record_bytes(extras: &Extras<'_>) -> usize {
+    if extras.is_empty() {
+        return Job::FIXED_BYTES;
+    }
+    let list = size_of::<Extras<'_>>() + block_bytes(extras.bytes().len()) - payload_bytes(extras);
+    Job::FIXED_BYTES + list + extras.get(GROUP).map_or(0, |_| GROUPED_JOB_BYTES)
+}
+
+/// What the record of a job costs now.
+fn charge_for(jobs: &JobTable, index: JobIndex) -> u32 {
+    u32::try_from(record_bytes(jobs.extras_at(index)) + jobs.reserved_for(index)).unwrap_or(u32::MAX)
+}
+
+/// What one job costs its tenants, with this charge for its record.
+fn cost_of_job(jobs: &JobTable, job: &Job, charge: u32) -> Cost {
+    Cost {
+        jobs: 1,
+        records: charge.into(),
+        ..Cost::payload(job.body.len() + payload_bytes(jobs.extras(job)))
     }
 }
 
@@ -65,7 +92,10 @@ struct Tenant {
     most: Usage,
     rate: Rate,
     connections: u32,
-    usage: Usage,
+    /// Its jobs and outcomes. The queue table counts its queues, and the map of policies its settings.
+    usage: Cost,
+    /// Bytes of its blocked requests.
+    waits: u64,
     /// The pass that counts the jobs which the tenant had at its creation.
     scan: JobScan,
     /// When the jobs that were added will have taken their time at the rate, in nanoseconds since 1970.
@@ -79,6 +109,8 @@ pub(crate) struct Tenants {
     by_name: BTreeMap<Box<[u8]>, Tenant>,
     /// Those whose pass is not over.
     uncounted: BTreeSet<Box<[u8]>>,
+    /// What the tenants of a job were charged for its record. They get the same back, whatever its extras are by then.
+    charges: SlotMap<u32>,
     /// Jobs of queues below this number need no books: all while there is no tenant, else none. A job must be asked whether it
     /// has a queue in any case, so one comparison answers both.
     unwatched_below: u32,
@@ -86,7 +118,12 @@ pub(crate) struct Tenants {
 
 impl Default for Tenants {
     fn default() -> Tenants {
-        Tenants { by_name: BTreeMap::new(), uncounted: BTreeSet::new(), unwatched_below: QueueId::NONE.0 }
+        Tenants {
+            by_name: BTreeMap::new(),
+            uncounted: BTreeSet::new(),
+            charges: SlotMap::default(),
+            unwatched_below: QueueId::NONE.0,
+        }
     }
 }
 
@@ -108,7 +145,19 @@ impl Tenants {
 
     /// All jobs are gone.
     pub(super) fn forget_jobs(&mut self) {
-        self.by_name.values_mut().for_each(|tenant| tenant.usage = Usage::default());
+        self.by_name.values_mut().for_each(|tenant| tenant.usage = Cost::NONE);
+        self.charges = SlotMap::default();
+    }
+
+    pub(super) fn begin_wait(&mut self, tenant: &[u8], bytes: u64) {
+        self.by_name.get_mut(tenant).into_iter().for_each(|tenant| tenant.waits += bytes);
+    }
+
+    /// The tenant may have been removed and created again since the wait began.
+    pub(super) fn end_wait(&mut self, tenant: &[u8], bytes: u64) {
+        if let Some(tenant) = self.by_name.get_mut(tenant) {
+            tenant.waits = tenant.waits.saturating_sub(bytes);
+        }
     }
 
     /// Shows the tenants of a queue with this policy.
@@ -120,13 +169,12 @@ impl Tenants {
 }
 
 impl Tenant {
-    fn check(&self, more: Usage, now: u64) -> Result<(), Refusal> {
-        let exceeds = |used: u64, more: u64, most: u64| most > 0 && used + more > most;
-        if exceeds(self.usage.jobs, more.jobs, self.most.jobs)
-            || exceeds(self.usage.bytes, more.bytes, self.most.bytes)
-        {
-            return Err(Refusal::TenantFull);
-        }
+    /// The limit on each account but the payload.
+    fn overhead_limit(&self) -> Option<u64> {
+        (self.most.bytes > 0).then(|| self.most.bytes.max(LEAST_OVERHEAD))
+    }
+
+    fn check_rate(&self, now: u64) -> Result<(), Refusal> {
         // Capacity for one job lets a whole batch in, or one that is larger than the rate would never pass. It is paid off later.
         if self.busy_until.saturating_sub(now).saturating_add(self.rate.nanos_for(1))
             > self.rate.period_nanos()
@@ -138,17 +186,15 @@ impl Tenant {
 }
 
 /// As the map of policies has it, for which a star at the end of a queue's name is no part of the name.
-fn stands_for(tenant: &[u8], queue: &[u8]) -> bool {
+pub(super) fn stands_for(tenant: &[u8], queue: &[u8]) -> bool {
     let begins_with = |prefix| queue.strip_suffix(b"*").unwrap_or(queue).starts_with(prefix);
     tenant.strip_suffix(b"*").map_or(tenant == queue, begins_with)
 }
 
-fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Usage {
+fn usage_of_outcomes(outcomes: &Outcomes, tenant: &[u8]) -> Cost {
     let queues = outcomes.bytes_by_queue(tenant.strip_suffix(b"*").unwrap_or(tenant));
-    Usage {
-        jobs: 0,
-        bytes: queues.filter(|(queue, _)| stands_for(tenant, queue)).map(|(_, bytes)| bytes).sum(),
-    }
+    let payload = queues.filter(|(queue, _)| stands_for(tenant, queue)).map(|(_, bytes)| bytes).sum();
+    Cost { payload, ..Cost::NONE }
 }
 
 impl Store {
@@ -172,12 +218,16 @@ impl Store {
             }
             tenant.most = Usage { jobs: told.tenant_max_jobs.into(), bytes: told.tenant_max_bytes.0 };
             tenant.connections = told.tenant_max_connections;
-            if tenant.scan.is_running() {
+            self.queues.ledger.set_limit(name, tenant.overhead_limit());
+            if self.queues.count_names_of(name) || tenant.scan.is_running() {
                 tenants.uncounted.insert(name.into());
             }
         } else {
-            tenants.by_name.remove(name);
+            self.queues.ledger.set_limit(name, None);
             tenants.uncounted.remove(name);
+            if tenants.by_name.remove(name).is_some() && tenants.by_name.is_empty() {
+                tenants.charges = SlotMap::default();
+            }
         }
         tenants.unwatched_below = if tenants.by_name.is_empty() { QueueId::NONE.0 } else { 0 };
         self.go_on_counting();
@@ -188,13 +238,17 @@ impl Store {
         let Some(name) = self.tenants.uncounted.pop_first() else { return };
         let Some((name, mut tenant)) = self.tenants.by_name.remove_entry(&name) else { return };
         let slots = self.scan_slots.take();
-        tenant.scan.visit(&self.jobs, slots, |_, job| {
+        let mut charges = std::mem::take(&mut self.tenants.charges);
+        tenant.scan.visit(&self.jobs, slots, |index, job| {
             if self.counts_for(&name, job) {
-                tenant.usage.gain(Usage::of_job(&self.jobs, job));
+                let charge = charges.get(index).copied().unwrap_or_else(|| charge_for(&self.jobs, index));
+                charges.insert(index, charge);
+                tenant.usage.gain(cost_of_job(&self.jobs, job, charge));
             }
             true
         });
-        if tenant.scan.is_running() {
+        self.tenants.charges = charges;
+        if self.queues.count_names_of(&name) || tenant.scan.is_running() {
             self.tenants.uncounted.insert(name.clone());
         }
         self.tenants.by_name.insert(name, tenant);
@@ -207,25 +261,56 @@ impl Store {
         job.phase != Phase::Ended && self.queue_name_of(job).is_some_and(|queue| stands_for(tenant, queue))
     }
 
-    /// Whether the tenants of a queue with this policy have room for more. A job that replaces `source` needs none from the
-    /// tenants that `source` belongs to, and does not count against rates.
+    /// A tenant's part of [`Store::check_room`]. An account refuses only what adds to it.
+    pub(crate) fn check_tenant(&self, name: &[u8], purpose: Purpose, more: Cost) -> Result<(), Refusal> {
+        let Some(tenant) = self.tenants.by_name.get(name) else { return Ok(()) };
+        // Neither an acknowledgement nor a NACK can be refused. The margin lets a tenant with a full backlog finish its jobs.
+        let margin = if matches!(purpose, Purpose::Result | Purpose::Note) { 2 } else { 1 };
+        let exceeds = |used: u64, more: u64, most: u64| most > 0 && used + more > most.saturating_mul(margin);
+        let (used, most) = (tenant.usage, tenant.most);
+        if (more.jobs > 0 && exceeds(used.jobs, more.jobs, most.jobs))
+            || (more.jobs + more.payload > 0 && exceeds(used.payload, more.payload, most.bytes))
+        {
+            return Err(Refusal::TenantFull);
+        }
+        let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
+        let queues = self.queues.ledger.bytes_of(name);
+        // Whoever has set `tenant-max-jobs` expects so many plain jobs to fit.
+        let with_records = limit.saturating_add(most.jobs * Job::FIXED_BYTES as u64);
+        let policies = &self.queues.policies;
+        let is_exceeded = (more.records > 0
+            && exceeds(used.records + queues, more.records + more.queues, with_records))
+            || (more.queues > 0 && exceeds(queues, more.queues, limit))
+            || (more.waits > 0 && exceeds(tenant.waits, more.waits, limit))
+            || (more.settings > 0
+                && exceeds(policies.heap_bytes() as u64, more.settings, limit)
+                && exceeds(policies.heap_bytes_of(name) as u64, more.settings, limit));
+        if is_exceeded { Err(Refusal::TenantOverheadFull) } else { Ok(()) }
+    }
+
+    /// Whether the tenants of a queue with this policy take more jobs with these extras, as far as their number, payload and rate
+    /// go. A job that replaces `source` needs no room from the tenants that `source` belongs to, and does not count against rates.
     #[cold]
     #[inline(never)]
     pub(crate) fn check_tenants(
         &self,
         policy: &Policy,
-        more: Usage,
+        (more, extras): (Usage, &Extras<'_>),
         source: Option<JobIndex>,
     ) -> Result<(), Refusal> {
         let before = source.map(|source| self.policy(self.jobs[source].queue));
-        let others = policy
+        let mut others = policy
             .tenants
             .iter()
             .filter(|name| before.as_ref().is_none_or(|before| !before.tenants.contains(name)));
         let now = if source.is_some() { u64::MAX } else { self.rt.now.0.saturating_mul(1_000_000) };
-        others
-            .filter_map(|name| self.tenants.by_name.get(name))
-            .try_for_each(|tenant| tenant.check(more, now))
+        // A job whose body fits is admitted, so the attributes of one job may exceed the quota.
+        let attributes = more.jobs.saturating_sub(1) * payload_bytes(extras) as u64;
+        let cost = Cost { jobs: more.jobs, payload: more.bytes + attributes, ..Cost::NONE };
+        others.try_for_each(|name| {
+            self.check_tenant(name, Purpose::Jobs, cost)?;
+            self.tenants.by_name.get(name).map_or(Ok(()), |tenant| tenant.check_rate(now))
+        })
     }
 
     /// A client adds so many jobs to a queue with this policy: they count against the rates of its tenants.
@@ -242,32 +327,46 @@ impl Store {
     #[cold]
     #[inline(never)]
     pub(super) fn tenants_gain(&mut self, index: JobIndex) {
-        self.keep_books(index, Usage::gain);
+        let job = &self.jobs[index];
+        if job.phase == Phase::Ended || job.queue == QueueId::NONE {
+            return;
+        }
+        let (policy, charge) = (self.queues.policy(job.queue), charge_for(&self.jobs, index));
+        if !policy.tenants.is_empty() {
+            self.tenants.charges.insert(index, charge);
+            self.keep_books(index, &policy, charge, Cost::gain);
+        }
     }
 
     /// A job is about to be over, or to leave this node.
     #[cold]
     #[inline(never)]
     pub(super) fn tenants_lose(&mut self, index: JobIndex) {
-        self.keep_books(index, Usage::lose);
+        if let Some(charge) = self.tenants.charges.remove(index) {
+            self.keep_books(index, &self.queues.policy(self.jobs[index].queue), charge, Cost::lose);
+        }
     }
 
-    fn keep_books(&mut self, index: JobIndex, change: fn(&mut Usage, Usage)) {
-        let job = &self.jobs[index];
-        if job.phase == Phase::Ended || job.queue == QueueId::NONE {
-            return;
-        }
-        let usage = Usage::of_job(&self.jobs, job);
-        self.tenants.each(&self.queues.policy(job.queue), |tenant| {
+    fn keep_books(&mut self, index: JobIndex, policy: &Policy, charge: u32, change: fn(&mut Cost, Cost)) {
+        let cost = cost_of_job(&self.jobs, &self.jobs[index], charge);
+        self.tenants.each(policy, |tenant| {
             if tenant.scan.has_passed(index) {
-                change(&mut tenant.usage, usage);
+                change(&mut tenant.usage, cost);
             }
         });
     }
 
+    /// Changes the extras of a stored job, and what its tenants pay for them. Every text of a client must come this way.
+    pub(crate) fn change_extras(&mut self, index: JobIndex, change: impl FnOnce(&mut JobTable)) {
+        if !self.tenants.exist() {
+            return change(&mut self.jobs);
+        }
+        self.tenants_lose(index);
+        change(&mut self.jobs);
+        self.tenants_gain(index);
+    }
+
     /// Takes the result out of an outcome if its tenant uses twice its quota already.
-    ///
-    /// An acknowledgement cannot be refused. The margin lets a tenant with a full backlog finish its jobs.
     pub(super) fn drop_result_beyond_quota(&self, outcome: &mut Extras<'static>) {
         if !self.tenants.exist() || outcome.get(RESULT).is_none() {
             return;
@@ -275,8 +374,9 @@ impl Store {
         let Some(policy) = outcome.get(ENDED_IN).map(|queue| self.queues.policies.told(queue)) else {
             return;
         };
-        let mut tenants = policy.tenants.iter().filter_map(|name| self.tenants.by_name.get(name));
-        if tenants.any(|tenant| tenant.most.bytes > 0 && tenant.usage.bytes / 2 >= tenant.most.bytes) {
+        // A result that begins within the margin is stored whole, so that a small quota admits one of any size.
+        let is_full = |name| self.check_tenant(name, Purpose::Result, Cost::payload(1)).is_err();
+        if policy.tenants.iter().any(|name| is_full(&**name)) {
             outcome.remove(RESULT);
             outcome.set(RESULT_DROPPED, b"tenant-max-bytes");
         }
@@ -296,20 +396,19 @@ impl Store {
 
     /// An outcome is about to be stored.
     pub(super) fn tenants_gain_outcome(&mut self, outcome: &Outcome) {
-        self.keep_books_of_outcome(outcome, Usage::gain);
+        self.keep_books_of_outcome(outcome, Cost::gain);
     }
 
     /// An outcome was removed.
     pub(super) fn tenants_lose_outcome(&mut self, outcome: &Outcome) {
-        self.keep_books_of_outcome(outcome, Usage::lose);
+        self.keep_books_of_outcome(outcome, Cost::lose);
     }
 
-    fn keep_books_of_outcome(&mut self, outcome: &Outcome, change: fn(&mut Usage, Usage)) {
+    fn keep_books_of_outcome(&mut self, outcome: &Outcome, change: fn(&mut Cost, Cost)) {
         if self.tenants.exist()
             && let Some(queue) = outcome.queue()
         {
-            let (policy, usage) =
-                (self.queues.policies.told(queue), Usage { jobs: 0, bytes: outcome.bytes() as u64 });
+            let (policy, usage) = (self.queues.policies.told(queue), Cost::payload(outcome.bytes()));
             self.tenants.each(&policy, |tenant| change(&mut tenant.usage, usage));
         }
     }
@@ -319,9 +418,12 @@ impl Store {
         for (name, tenant) in &self.tenants.by_name {
             let mut usage = usage_of_outcomes(&self.outcomes, name);
             let counted = self.jobs.iter().take_while(|(index, _)| tenant.scan.has_passed(*index));
-            counted
-                .filter(|(_, job)| self.counts_for(name, job))
-                .for_each(|(_, job)| usage.gain(Usage::of_job(&self.jobs, job)));
+            for (index, job) in counted.filter(|(_, job)| self.counts_for(name, job)) {
+                let charge =
+                    self.tenants.charges.get(index).ok_or_else(|| format!("{} is not charged", job.id))?;
+                usage.gain(cost_of_job(&self.jobs, job, *charge));
+            }
+            self.queues.audit_names_of(name)?;
             if usage != tenant.usage {
                 return Err(format!(
                     "tenant {}: {:?} counted, {usage:?} exist",

@@ -1,4 +1,4 @@
-//! The memory that the replies to commands take in the HTTP thread, from their first byte until the response is sent.
+//! The memory that commands take in the HTTP thread, from the first byte of the request until the response is sent.
 
 use std::io;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// So much of each buffer does not count, so that large responses cannot keep small ones out.
+/// So much of each buffer does not count, so that large requests and responses cannot keep small ones out.
 const FREE_BYTES: usize = 64 * 1024;
 const MIN_LIMIT: u64 = 32 << 20;
 
@@ -21,23 +21,46 @@ pub(super) struct Budget(Arc<AtomicUsize>);
 
 impl Budget {
     pub(super) fn buffer(&self, limit: usize) -> Buffer {
-        Buffer { bytes: Vec::new(), charged: 0, used: Arc::clone(&self.0), limit }
+        Buffer { bytes: Vec::new(), max_len: usize::MAX, charged: 0, used: Arc::clone(&self.0), limit }
     }
 }
 
 /// Bytes that count against the budget until they are dropped. A write beyond it fails.
 pub(super) struct Buffer {
     bytes: Vec<u8>,
+    max_len: usize,
     charged: usize,
     used: Arc<AtomicUsize>,
     limit: usize,
 }
 
 impl Buffer {
-    /// Takes the bytes out, and leaves the buffer empty.
+    /// The same buffer with a limit of its own.
+    pub(super) fn at_most(mut self, max_len: usize) -> Buffer {
+        self.max_len = max_len;
+        self
+    }
+
+    /// Takes the bytes out, to be converted and dropped before the task yields. Leaves the buffer empty, without its own limit.
     pub(super) fn take(&mut self) -> Vec<u8> {
         self.used.fetch_sub(std::mem::take(&mut self.charged), Ordering::Relaxed);
+        self.max_len = usize::MAX;
         std::mem::take(&mut self.bytes)
+    }
+
+    /// Reserves `len` more bytes, and returns the vector to which the caller appends at most so many.
+    pub(super) fn reserve(&mut self, len: usize) -> io::Result<&mut Vec<u8>> {
+        let len = self.bytes.len() + len;
+        let missing = len.saturating_sub(FREE_BYTES + self.charged);
+        let more = if missing > 0 { missing.max(FREE_BYTES) } else { 0 };
+        if len > self.max_len || (more > 0 && self.used.load(Ordering::Relaxed) + more > self.limit) {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        if more > 0 {
+            self.used.fetch_add(more, Ordering::Relaxed);
+            self.charged += more;
+        }
+        Ok(&mut self.bytes)
     }
 
     pub(super) fn into_bytes(self) -> Bytes {
@@ -53,16 +76,7 @@ impl AsRef<[u8]> for Buffer {
 
 impl io::Write for Buffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let missing = (self.bytes.len() + bytes.len()).saturating_sub(FREE_BYTES + self.charged);
-        if missing > 0 {
-            let more = missing.max(FREE_BYTES);
-            if self.used.load(Ordering::Relaxed) + more > self.limit {
-                return Err(io::ErrorKind::OutOfMemory.into());
-            }
-            self.used.fetch_add(more, Ordering::Relaxed);
-            self.charged += more;
-        }
-        self.bytes.extend_from_slice(bytes);
+        self.reserve(bytes.len())?.extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

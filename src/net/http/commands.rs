@@ -13,7 +13,7 @@ use super::budget::Buffer;
 use super::caller::Caller;
 use super::connection::Connection;
 use super::replies::{Encoding, Replies};
-use super::request::{Method, Request};
+use super::request::{Method, Request, json_text};
 use super::response::Response;
 use super::session::{self, Failure, OnClose, Session};
 use super::{App, Settings, access};
@@ -35,12 +35,17 @@ const REFUSED: [&str; 9] =
 const USAGE: &str = "ERR the body is a command as a list, such as [\"ADDJOB\",\"emails\",\"hello\",\"0\"]; \
                      for /pipeline and /multi-exec a list of such lists";
 
+pub(super) const NO_ROOM: &str =
+    "ERR this request has not run: it exceeds the memory that is left for HTTP commands (maxmemory-clients)";
+
+/// The most bytes that RESP adds to a word.
+const FRAMING_BYTES: usize = 16;
+
 type Word<'a> = Cow<'a, [u8]>;
 
 /// The commands of a request. Each is encoded as soon as it is parsed, because a list of words takes many times their size.
-#[derive(Default)]
 struct Commands {
-    encoded: Vec<u8>,
+    encoded: Buffer,
     count: usize,
     fetches_jobs: bool,
     /// The request's method may not carry one of them.
@@ -87,7 +92,12 @@ pub(super) fn authenticate(
 }
 
 /// Runs the request's commands. `None` if the client has left.
-pub(super) async fn respond(request: &Request, connection: &Connection, app: &App) -> Option<Response> {
+pub(super) async fn respond(
+    request: &Request,
+    mut body: Buffer,
+    connection: &Connection,
+    app: &App,
+) -> Option<Response> {
     let settings = app.settings();
     let caller = match authenticate(request, connection.peer, &settings) {
         Ok(caller) => caller,
@@ -96,9 +106,9 @@ pub(super) async fn respond(request: &Request, connection: &Connection, app: &Ap
     let Some(_running) = app.connections.begin_command(settings.max_commands) else {
         return Some(error(503, "ERR max number of clients reached").with("connection", "close"));
     };
-    let commands = match parse(request) {
+    let commands = match parse(request, &body.take(), app.buffer()) {
         Ok(commands) => commands,
-        Err(why) => return Some(error(400, &why)),
+        Err(why) => return Some(error(if why == NO_ROOM { 503 } else { 400 }, &why)),
     };
     if commands.is_unsafe {
         return Some(error(405, "ERR send this command by GET or POST").with("allow", "GET, POST"));
@@ -115,9 +125,10 @@ pub(super) async fn respond(request: &Request, connection: &Connection, app: &Ap
         Format::Transaction => run_transaction(&mut session, &commands, app).await,
         _ => {
             let on_close = if commands.fetches_jobs { OnClose::WithdrawNow } else { OnClose::WithdrawSoon };
-            session.run(&commands.encoded, commands.count, on_close(&connection.socket), app).await
+            session.run(commands.encoded.as_ref(), commands.count, on_close(&connection.socket), app).await
         }
     };
+    drop(commands);
     let has_left = poll_fn(|context| Poll::Ready(connection.socket.poll_closed(context).is_ready()));
     // After a failure the session is dropped, which ends its transaction and returns its jobs.
     let response = match replies.and_then(|replies| results(request, replies)) {
@@ -137,7 +148,7 @@ async fn run_transaction(session: &mut Session, commands: &Commands, app: &App) 
     if let Reply::Error(text) = session.ask(&["MULTI"], app).await? {
         return Err(refusal(&text));
     }
-    let queued = session.run(&commands.encoded, commands.count, OnClose::Finish, app).await?;
+    let queued = session.run(commands.encoded.as_ref(), commands.count, OnClose::Finish, app).await?;
     let mut replies = Replies(queued.as_ref());
     if let Some((_, text)) = std::iter::from_fn(|| replies.line()).find(|(kind, _)| *kind == b'-') {
         return Err(refusal(text));
@@ -179,22 +190,23 @@ fn may_carry(method: Method, words: &[Word<'_>]) -> bool {
     }
 }
 
-fn error(code: u16, why: &str) -> Response {
+pub(super) fn error(code: u16, why: &str) -> Response {
     Response::json(&json!({ "error": why })).with_code(code)
 }
 
-fn parse(request: &Request) -> Result<Commands, String> {
-    let (format, mut commands) = (Format::of(request), Commands::default());
+fn parse(request: &Request, body: &[u8], encoded: Buffer) -> Result<Commands, String> {
+    let format = Format::of(request);
+    let mut commands = Commands { encoded, count: 0, fetches_jobs: false, is_unsafe: false };
     if format == Format::Path {
         let path = request.path_words().into_iter().map(Word::from);
-        let body = (!request.body.is_empty()).then(|| Word::from(&request.body));
+        let body = (!body.is_empty()).then(|| Word::from(body));
         let words: Vec<Word<'_>> = path.chain(body).chain(request.query_words().map(Word::from)).collect();
         return commands.push(request.method, &words).map(|()| commands);
     }
     if request.query_words().next().is_some() {
         return Err("ERR a command in the body takes no query; put all arguments into the list".into());
     }
-    let text = request.json_text()?;
+    let text = json_text(body)?;
     let body: &RawValue = serde_json::from_slice(&text).map_err(|error| syntax_error(&text, error))?;
     let mut push = |list: &RawValue| {
         let words: Option<Vec<Word<'_>>> = elements(list).take(MAX_ARGS + 1).map(word).collect();
@@ -222,8 +234,10 @@ impl Commands {
         self.count += 1;
         self.fetches_jobs |= name.eq_ignore_ascii_case(b"getjob");
         self.is_unsafe |= !may_carry(method, words);
-        write::array(&mut self.encoded, words.len());
-        words.iter().for_each(|word| write::bulk(&mut self.encoded, word));
+        write::array(self.encoded.reserve(FRAMING_BYTES).map_err(|_| NO_ROOM)?, words.len());
+        for word in words {
+            write::bulk(self.encoded.reserve(FRAMING_BYTES + word.len()).map_err(|_| NO_ROOM)?, word);
+        }
         Ok(())
     }
 }
@@ -258,6 +272,7 @@ fn needs_connection(words: &[Word<'_>]) -> bool {
 /// A string, number or boolean as an argument. A number keeps its digits, however many there are.
 fn word(value: &RawValue) -> Option<Word<'_>> {
     match value.get().as_bytes() {
+        [b'"', text @ .., b'"'] if !text.contains(&b'\\') => Some(text.into()),
         [b'"', ..] => serde_json::from_str::<String>(value.get()).ok().map(|text| text.into_bytes().into()),
         b"null" | [b'[' | b'{', ..] => None,
         literal => Some(literal.into()),
@@ -270,9 +285,9 @@ mod tests {
     use super::*;
 
     fn read(path: &str, body: &str) -> Result<Vec<u8>, String> {
-        let mut request = parsed(&format!("POST {path} HTTP/1.1\r\nHost: h\r\n\r\n"));
-        request.body = body.as_bytes().to_vec();
-        parse(&request).map(|commands| commands.encoded)
+        let request = parsed(&format!("POST {path} HTTP/1.1\r\nHost: h\r\n\r\n"));
+        let buffer = super::super::budget::Budget::default().buffer(usize::MAX);
+        parse(&request, body.as_bytes(), buffer).map(|mut commands| commands.encoded.take())
     }
 
     #[test]

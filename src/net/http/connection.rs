@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::accept::Slot;
+use super::budget::Buffer;
 use super::request::Request;
 use super::response::Response;
 use super::session::Session;
@@ -128,7 +129,7 @@ impl Connection {
             self.slot.set_idle();
         }
         let limit = if is_trusted { MAX_COMMAND_BODY } else { MAX_SMALL_BODY };
-        request.body = match read_body(&request, body, limit).await {
+        let mut body = match read_body(&request, body, limit, app.buffer()).await {
             Ok(body) => body,
             Err(refusal) => return Some(refusal.with("connection", "close")),
         };
@@ -136,15 +137,21 @@ impl Connection {
         if !is_secure && !health::is_health_check(&request) {
             Some(Response::text(403, "this needs TLS, and a certificate if tls-auth-clients says so\n"))
         } else if is_command {
-            commands::respond(&request, self, app).await
+            commands::respond(&request, body, self, app).await
         } else {
+            request.body = body.take();
             Some(routes::respond(&request, self.peer, app).await)
         }
     }
 }
 
 /// hyper answers `Expect: 100-continue` at the first read, so a body that is declared too large is never sent.
-async fn read_body(request: &Request, mut body: Incoming, limit: usize) -> Result<Vec<u8>, Response> {
+async fn read_body(
+    request: &Request,
+    mut body: Incoming,
+    limit: usize,
+    mut bytes: Buffer,
+) -> Result<Buffer, Response> {
     let too_large = || Response::text(413, format!("a body has at most {limit} bytes\n"));
     if request.headers("transfer-encoding").any(|coding| !coding.eq_ignore_ascii_case(b"chunked")) {
         return Err(Response::text(501, "the only supported Transfer-Encoding is chunked\n"));
@@ -152,9 +159,9 @@ async fn read_body(request: &Request, mut body: Incoming, limit: usize) -> Resul
     if body.size_hint().lower() > limit as u64 {
         return Err(too_large());
     }
-    let (mut bytes, start) = (Vec::new(), Instant::now());
+    let start = Instant::now();
     loop {
-        let deadline = start + READ_TIMEOUT + TIME_PER_BODY_BYTE * bytes.len() as u32;
+        let deadline = start + READ_TIMEOUT + TIME_PER_BODY_BYTE * bytes.as_ref().len() as u32;
         let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context));
         let data = match timeout_at(deadline, frame).await {
             Ok(None) => return Ok(bytes),
@@ -162,10 +169,10 @@ async fn read_body(request: &Request, mut body: Incoming, limit: usize) -> Resul
             Ok(Some(Err(_))) => return Err(Response::text(400, "the body is incomplete or malformed\n")),
             Err(_) => return Err(Response::text(408, "the body did not arrive in time\n")),
         };
-        if bytes.len() + data.len() > limit {
+        if bytes.as_ref().len() + data.len() > limit {
             return Err(too_large());
         }
-        bytes.extend_from_slice(&data);
+        bytes.write_all(&data).map_err(|_| commands::error(503, commands::NO_ROOM))?;
     }
 }
 

@@ -93,8 +93,9 @@ struct Settings {
     metrics_queues: usize,
     /// How many requests may run commands at the same time.
     max_commands: usize,
-    /// What the replies to commands may take together.
-    reply_memory: usize,
+    /// What commands and their replies may take together, and the replies of one request.
+    command_memory: usize,
+    max_replies: usize,
     /// `timeout` and `tcp-keepalive`; zero is off.
     client_timeout: Duration,
     tcp_keepalive: Duration,
@@ -111,7 +112,11 @@ impl Settings {
             commands: config.http_commands,
             metrics_queues: config.http_metrics_queues as usize,
             max_commands: accept::reserve_descriptors(config.maxclients),
-            reply_memory: budget::limit(client_budget(config)),
+            command_memory: budget::limit(client_budget(config)),
+            max_replies: match config.client_output_buffer_limit.hard.0 {
+                0 => usize::MAX,
+                hard => usize::try_from(hard).unwrap_or(usize::MAX),
+            },
             client_timeout: Duration::from_secs(config.timeout.0),
             tcp_keepalive: Duration::from_secs(config.tcp_keepalive.0.0),
         })
@@ -135,8 +140,12 @@ impl App {
         Arc::clone(&self.shared.settings.read())
     }
 
+    fn buffer(&self) -> budget::Buffer {
+        self.budget.buffer(self.settings().command_memory)
+    }
+
     fn reply_buffer(&self) -> budget::Buffer {
-        self.budget.buffer(self.settings().reply_memory)
+        self.buffer().at_most(self.settings().max_replies)
     }
 
     fn count_response(&self, code: u16) {

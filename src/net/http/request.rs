@@ -1,5 +1,7 @@
 //! A request with its complete body, and the decoding of its path and query.
 
+use std::borrow::Cow;
+
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
@@ -9,6 +11,7 @@ use crate::types::{JobId, text};
 pub(super) struct Request {
     head: Parts,
     pub(super) method: Method,
+    /// Empty for commands, whose body counts against the budget.
     pub(super) body: Vec<u8>,
 }
 
@@ -60,9 +63,8 @@ impl Request {
             .is_some_and(|kind| kind.to_ascii_lowercase().starts_with(b"application/json"))
     }
 
-    /// The body as UTF-8 without a byte order mark. Windows tools write one, or UTF-16.
-    pub(super) fn json_text(&self) -> Result<Vec<u8>, String> {
-        text::decode(&self.body).map_err(|error| format!("ERR cannot read the body: {error}"))
+    pub(super) fn json_text(&self) -> Result<Cow<'_, [u8]>, String> {
+        json_text(&self.body)
     }
 
     /// The decoded value of a query parameter.
@@ -100,6 +102,14 @@ impl Request {
                 .unwrap_or_else(|| decode(&word.replace('+', " ")))
         })
     }
+}
+
+/// A body as UTF-8 without a byte order mark. Windows tools write one, or UTF-16.
+pub(super) fn json_text(body: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    if matches!(body, [b'[' | b'{', 1..=0x7f, ..]) {
+        return Ok(body.into());
+    }
+    text::decode(body).map(Cow::from).map_err(|error| format!("ERR cannot read the body: {error}"))
 }
 
 fn decode(text: &str) -> Vec<u8> {

@@ -37,8 +37,8 @@ pub(super) fn closed() -> Failure {
 }
 
 pub(super) fn too_large() -> Failure {
-    let text = "ERR commands have run, but their replies exceed the memory for HTTP responses (maxmemory-clients); \
-                ask for less at once";
+    let text = "ERR commands have run, but their replies exceed the memory for HTTP responses (maxmemory-clients, \
+                client-output-buffer-limit); ask for less at once";
     (507, text.to_owned())
 }
 

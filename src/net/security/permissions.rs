@@ -140,8 +140,11 @@ impl Security {
         self.judge(&user, request, engine)
             .map_err(|why| self.deny_request(client, &user, why, now).text().to_vec())?;
         let mut has_long_name = false;
+        // A task keeps the name of its queue.
+        let is_task =
+            matches!(request, Request::Move { .. } | Request::Replay { .. } | Request::Order { .. });
         acl::internal::needs(request, &mut |need| {
-            has_long_name |= matches!(need, Need::Queue(name, Right::Write) if name.len() > MAX_QUEUE_NAME);
+            has_long_name |= matches!(need, Need::Queue(name, right) if name.len() > MAX_QUEUE_NAME && (is_task || right == Right::Write));
         });
         let only_removes = matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_));
         if has_long_name && !only_removes && !user.has_all_queues() {

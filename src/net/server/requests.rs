@@ -99,7 +99,8 @@ impl Server {
     #[cold]
     fn must_pause(&self, args: &Args<'_>) -> bool {
         let is_paused = self.connections.paused_until().is_some();
-        let waits = if is_paused { CommandSpec::waits_for_pause } else { CommandSpec::brings_bodies };
+        let waits =
+            |spec: &CommandSpec| if is_paused { spec.waits_for_pause() } else { spec.brings_bodies(args) };
         self.is_starting() || command::internal::resolve(self.security.commands(), args).is_ok_and(waits)
     }
 

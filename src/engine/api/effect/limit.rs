@@ -4,6 +4,7 @@
 //! add up such a reply check its size before they build it.
 
 use super::Effects;
+use crate::engine::api::reply::{Refusal, Reply};
 
 /// Socket buffers take a few megabytes, so smaller replies can be sent whatever the limit of the connections is.
 const MIN_LIMIT: u64 = 16 << 20;
@@ -39,6 +40,22 @@ impl ReplySize {
     }
 }
 
+/// The bytes that are left for a reply; `None` once a piece did not fit.
+pub(crate) struct ReplyRoom(Option<usize>);
+
+impl ReplyRoom {
+    /// Must precede the allocation of a piece. False if it does not fit.
+    pub(crate) fn take(&mut self, bytes: usize) -> bool {
+        self.0 = self.0.and_then(|left| left.checked_sub(bytes));
+        self.0.is_some()
+    }
+
+    /// The reply, or the refusal if it lacks a piece.
+    pub(crate) fn finish(self, reply: Reply) -> Reply {
+        if self.0.is_some() { reply } else { Reply::Refused(Refusal::ReplyTooLarge) }
+    }
+}
+
 impl Effects {
     /// `client_memory` is what all connections may hold together.
     pub(crate) fn set_reply_limit(&mut self, client_memory: u64) {
@@ -65,6 +82,11 @@ impl Effects {
     pub(crate) fn is_reply_full(&self) -> bool {
         let ReplySize { limit, rows, last_row } = self.reply_size;
         rows + last_row > limit - limit / 16
+    }
+
+    /// What a reply that is built piece by piece may take.
+    pub(crate) fn reply_room(&self) -> ReplyRoom {
+        ReplyRoom(Some(self.reply_size.limit))
     }
 
     /// Whether parts of these sizes fit into one reply.

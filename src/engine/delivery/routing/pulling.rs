@@ -97,6 +97,6 @@ impl Delivery {
 fn empty_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     match store.queues.find_queue(name) {
         Some((name, queue)) => queue.is_empty().then_some(name),
-        None => (!store.refuses_waiting()).then(|| store.queues.intern(name)),
+        None => store.intern_if_room(name),
     }
 }

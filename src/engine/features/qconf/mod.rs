@@ -12,7 +12,8 @@ use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::store::Store;
-use crate::engine::store::policy::map::{Source, VALUE_BYTES, is_of_schedule};
+use crate::engine::store::memory::meter::Cost;
+use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
 use crate::types::value::Value as _;
 use crate::types::{Filter, UnixMillis};
 
@@ -157,10 +158,23 @@ fn growth(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> us
         .sum()
 }
 
-/// About how many bytes a request takes of its user's share of the policy map; `None` if it needs no share.
+/// What a request adds to the policy map.
+pub(crate) struct Stored<'a> {
+    pub(crate) name: &'a [u8],
+    /// About how many bytes of rows.
+    pub(crate) bytes: usize,
+}
+
+impl Stored<'_> {
+    pub(crate) fn cost(&self) -> Cost {
+        Cost::settings(PolicyMap::heap_bytes_for(self.bytes))
+    }
+}
+
+/// What a request takes of the memory and of its user's share of the policy map; `None` if it needs neither.
 ///
 /// Resuming or purging needs none if the queue exists, or if it replaces a value.
-pub(crate) fn bytes_stored_by(store: &Store, request: &Request<'_>) -> Option<usize> {
+pub(crate) fn stored_by<'a>(store: &Store, request: &Request<'a>) -> Option<Stored<'a>> {
     let policies = &store.queues.policies;
     let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
     let relieves = |name: &[u8], field: Option<PolicyField>, has_room: bool| {
@@ -174,10 +188,15 @@ pub(crate) fn bytes_stored_by(store: &Store, request: &Request<'_>) -> Option<us
             growth(store, name, values)
         }
     };
-    let bytes = match request {
-        Request::QConf(QConf::Set { queue, values }) => of_values(queue, values),
-        Request::Pause { queue, change: Some(state), broadcast: true } => {
-            of_values(queue, &[(PolicyField::Pause, state.word().as_bytes().into())])
+    let (name, bytes) = match request {
+        Request::QConf(QConf::Set { queue, values }) => (*queue, of_values(queue, values)),
+        Request::Pause { queue, change: Some(state), broadcast: false }
+            if !policies.needs_local_pause(queue, *state) =>
+        {
+            return None;
+        }
+        Request::Pause { queue, change: Some(state), .. } => {
+            (*queue, of_values(queue, &[(PolicyField::Pause, state.word().as_bytes().into())]))
         }
         Request::QPurge { queue, filter }
             if !relieves(
@@ -186,19 +205,26 @@ pub(crate) fn bytes_stored_by(store: &Store, request: &Request<'_>) -> Option<us
                 policies.has_room_for_purges(),
             ) =>
         {
-            row(queue, filter.as_deref().map_or(0, |filter| filter.text().len()))
+            (*queue, row(queue, filter.as_deref().map_or(0, |filter| filter.text().len())))
         }
-        Request::Topic(TopicRequest::Bind { topic, queue, filter }) => {
-            policies.growth(topic, &Binding::field_for(queue), filter.as_ref().map_or(&b""[..], Filter::text))
-        }
+        Request::Topic(TopicRequest::Bind { topic, queue, filter }) => (
+            *topic,
+            policies.growth(
+                topic,
+                &Binding::field_for(queue),
+                filter.as_ref().map_or(&b""[..], Filter::text),
+            ),
+        ),
         Request::Cron(cron) => match &**cron {
             // Its state and its last run take a row each.
-            CronRequest::Set { name, schedule } => row(name, schedule.bytes().len()) + 2 * row(name, 0),
-            _ => 0,
+            CronRequest::Set { name, schedule } => {
+                (*name, row(name, schedule.bytes().len()) + 2 * row(name, 0))
+            }
+            _ => return None,
         },
-        _ => 0,
+        _ => return None,
     };
-    (bytes > 0).then_some(bytes)
+    (bytes > 0).then_some(Stored { name, bytes })
 }
 
 impl Source {

@@ -4,7 +4,7 @@
 //! once; a cursor from nowhere at worst skips some.
 
 use crate::engine::api::effect::Effects;
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::reply::Reply;
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::request::{JScan, JScanReply, QScan, ScanBudget};
 use crate::engine::runtime::handles::QueueId;
@@ -19,6 +19,8 @@ use crate::types::extras::KEPT;
 const SLOTS_PER_ELEMENT: usize = 10;
 /// The fields that every job has in `REPLY all`, and their names.
 const DETAILS_BYTES: usize = 400;
+/// A job ID or a queue in a reply, without the queue's name.
+const ELEMENT_BYTES: usize = 44;
 
 /// How far one call goes.
 struct Extent {
@@ -39,7 +41,8 @@ impl ScanBudget {
     }
 }
 
-pub(crate) fn scan_queues(store: &Store, request: &QScan) -> Reply {
+pub(crate) fn scan_queues(store: &Store, request: &QScan, out: &Effects) -> Reply {
+    let mut room = out.reply_room();
     let extent = request.budget.extent();
     let start = usize::try_from(request.cursor).unwrap_or(usize::MAX);
     let end = start.saturating_add(extent.slots).min(store.queues.slots());
@@ -49,6 +52,9 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan) -> Reply {
         if let Some((name, queue)) = store.queues.slot(slot)
             && admits(request, queue, store.rt.now)
         {
+            if !room.take(ELEMENT_BYTES + store.queues.name(name).len()) {
+                break;
+            }
             queues.push(store.queues.name(name).into());
             if queues.len() >= extent.elements {
                 next = slot + 1;
@@ -57,7 +63,7 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan) -> Reply {
         }
     }
     let cursor = if next >= store.queues.slots() { 0 } else { next as u64 };
-    Reply::QueueScan { cursor, queues }
+    room.finish(Reply::QueueScan { cursor, queues })
 }
 
 pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>, out: &mut Effects) -> Reply {
@@ -72,45 +78,45 @@ pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>, out: &mut Effects) -
     };
     let mut ids = Vec::new();
     let mut jobs = Vec::new();
-    let (mut bytes, limit) = (0, out.reply_limit());
+    let mut room = out.reply_room();
     let mut cursor = store.jobs.scan(request.cursor, extent.slots, |_, job| {
         if admits(job) {
+            let texts = || store.queues.name(job.queue).len() + store.jobs.extras(job).bytes().len();
             match request.reply {
-                JScanReply::Id => ids.push(job.id),
-                JScanReply::All => {
-                    let texts = store.queues.name(job.queue).len() + store.jobs.extras(job).bytes().len();
-                    bytes += DETAILS_BYTES + texts + job.body.len();
-                    jobs.push(store.job_details(job));
+                JScanReply::Id if room.take(ELEMENT_BYTES) => ids.push(job.id),
+                JScanReply::All if room.take(DETAILS_BYTES + texts() + job.body.len()) => {
+                    jobs.push(store.job_details(job))
                 }
+                _ => return false,
             }
         }
-        ids.len() + jobs.len() < extent.elements && bytes <= limit
+        ids.len() + jobs.len() < extent.elements
     });
     // What jobs have left that are over comes after the jobs. It does not tell the queue.
     if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
         let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
         for (seen, (place, id, outcome)) in store.outcomes.from(from).enumerate() {
-            if ids.len() + jobs.len() >= extent.elements || seen >= extent.slots || bytes > limit {
+            if ids.len() + jobs.len() >= extent.elements || seen >= extent.slots {
                 cursor = OUTCOMES | place >> 2;
                 break;
             }
             if !outcome.is_of_job() {
                 continue;
             }
+            let texts = || outcome.extras.without(KEPT).bytes().len();
             match request.reply {
-                JScanReply::Id => ids.push(id),
-                JScanReply::All => {
-                    bytes += DETAILS_BYTES + outcome.extras.without(KEPT).bytes().len();
-                    jobs.push(store.outcome_details(id, outcome));
+                JScanReply::Id if room.take(ELEMENT_BYTES) => ids.push(id),
+                JScanReply::All if room.take(DETAILS_BYTES + texts()) => {
+                    jobs.push(store.outcome_details(id, outcome))
                 }
+                _ => break,
             }
         }
     }
-    match request.reply {
+    room.finish(match request.reply {
         JScanReply::Id => Reply::JobScan { cursor, jobs: ids },
-        JScanReply::All if bytes > limit => Reply::Refused(Refusal::ReplyTooLarge),
         JScanReply::All => Reply::JobScanAll { cursor, jobs },
-    }
+    })
 }
 
 /// Cursors of JSCAN from here on are places among the outcomes of jobs that are over, without their last two bits.

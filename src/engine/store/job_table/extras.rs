@@ -188,6 +188,10 @@ impl ExtrasTable {
         self.sum_up();
     }
 
+    pub(super) fn reserved_for(&self, index: JobIndex) -> usize {
+        self.reservations.get(index).map_or(0, |bytes| bytes.get() as usize)
+    }
+
     fn sum_up(&mut self) {
         let lists = self.own.bytes() + self.own_bytes + self.common.bytes() + self.lists.bytes();
         self.bytes = lists + self.keys.len() * table_entry_bytes::<Keyed>() + self.reserved_bytes();
@@ -233,7 +237,7 @@ impl ExtrasTable {
             }
             rows += 1;
             keys += usize::from(key.is_some());
-            reserved += self.reservations.get(index).map_or(0, |bytes| bytes.get() as usize);
+            reserved += self.reserved_for(index);
         }
         self.lists.audit(self.common.iter().map(|(_, id)| *id))?;
         let own_bytes = self.own.iter().map(|(_, extras)| block_bytes(extras.bytes().len())).sum();

@@ -4,7 +4,10 @@
 //! each bound queue, counts with the size of what it becomes, and producers are refused in time.
 
 use super::bodies::{SHARED_FROM, may_be_derived};
+use super::meter::{Cost, Purpose};
+use crate::engine::api::policy::Policy;
 use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::AddJob;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::block_bytes;
@@ -13,7 +16,7 @@ use crate::engine::store::job_table::groups::GROUPED_JOB_BYTES;
 use crate::engine::store::outcomes::OUTCOME_BYTES;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::retained::RETAINED_BYTES;
-use crate::engine::store::tenants::Usage;
+use crate::engine::store::tenants::{Usage, record_bytes};
 use crate::types::Extras;
 use crate::types::extras::{ATTRIBUTES, GROUP, KEEP, KEY, Pairs, TARGETS, WINDOW};
 
@@ -61,17 +64,52 @@ impl Store {
         if self.exceeds_log_limit(bound_queues * added.bytes as usize) {
             return Err(Refusal::FanOutTooLarge);
         }
-        let body = added.bytes as usize / jobs.max(1);
-        let fits = |fan_out: usize| {
-            let needed = jobs * (fan_out + Job::FIXED_BYTES + inherited_bytes(extras)) + added.bytes as usize;
-            self.used_memory() + needed as u64 <= self.hard_limit()
-        };
-        // The upper bound needs no look at the bound queues.
-        if fits(fan_out_bytes(extras, body, |_| Some(true))) || fits(self.fan_out_bytes(extras, body)) {
-            Ok(())
-        } else {
-            Err(Refusal::OutOfMemory)
+        self.check_with_fan_out(extras, added, |fan_out| {
+            let records = Cost::records(jobs * (fan_out + Job::FIXED_BYTES + inherited_bytes(extras)));
+            self.check_node(Purpose::Jobs, Cost { payload: added.bytes, ..records })
+        })
+    }
+
+    /// Whether the tenants of a queue have room for the records of new jobs, for their fan-out, and for the queue if it is new.
+    /// The tenants that `source` belongs to pay for the fan-out alone.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn check_tenants_for_records(
+        &self,
+        policy: &Policy,
+        job: &AddJob<'_>,
+        added: Usage,
+        source: Option<JobIndex>,
+    ) -> Result<(), Refusal> {
+        if policy.tenants.is_empty() {
+            return Ok(());
         }
+        let (jobs, before) = (added.jobs as usize, source.map(|source| self.policy(self.jobs[source].queue)));
+        let has_outcome = [KEEP, WINDOW].into_iter().any(|tag| job.extras.get(tag).is_some());
+        let outcome = if has_outcome { growth_at_end(job.queue, &job.extras, None) } else { 0 };
+        let queue = self.queues.find(job.queue).map_or(Cost::queue(job.queue), |_| Cost::NONE);
+        let record = record_bytes(&job.extras) + outcome;
+        self.check_with_fan_out(&job.extras, added, |fan_out| {
+            policy.tenants.iter().try_for_each(|tenant| {
+                let cost = match before.as_ref().is_some_and(|before| before.tenants.contains(tenant)) {
+                    true => Cost::records(jobs * fan_out),
+                    false => Cost { queues: queue.queues, ..Cost::records(jobs * (record + fan_out)) },
+                };
+                self.check_tenant(tenant, Purpose::Jobs, cost)
+            })
+        })
+    }
+
+    /// Runs a check with the bytes of one job's fan-out. It tries their upper bound first, which needs no look at the bound queues.
+    fn check_with_fan_out(
+        &self,
+        extras: &Extras<'_>,
+        added: Usage,
+        check: impl Fn(usize) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let body = (added.bytes / added.jobs.max(1)) as usize;
+        check(fan_out_bytes(extras, body, |_| Some(true)))
+            .or_else(|_| check(self.fan_out_bytes(extras, body)))
     }
 
     /// Bytes of the jobs that a job with these extras and this length of body becomes in its bound queues.

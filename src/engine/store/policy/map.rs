@@ -101,11 +101,10 @@ impl PolicyMap {
         self.space.add(name, field, &register);
         let (entries, key) = self.entries_for(name, field);
         let entry = entries.entry(key.into()).or_default();
-        if **field == *PAUSE {
-            entry.pause_here = None;
-        }
+        let was_paused_here = **field == *PAUSE && entry.pause_here.take().is_some();
         let old = entry.set(field, register, !split(name).1);
         let is_topic = entry.binding_bytes() > 0;
+        self.space.count_pause(name, was_paused_here, false);
         let digest = &mut self.digests[part_of(name, field)];
         *digest = digest.wrapping_add(new_digest);
         if let Some(old) = old {
@@ -197,6 +196,11 @@ impl PolicyMap {
         old != new
     }
 
+    /// Whether [`PolicyMap::pause_here`] would store a pause where there is none.
+    pub(crate) fn needs_local_pause(&self, name: &[u8], state: PauseState) -> bool {
+        self.entry(name).is_none_or(|entry| entry.pause_here.is_none()) && self.told(name).pause != state
+    }
+
     /// Returns what it was.
     fn set_pause_here(&mut self, name: &[u8], pause: Option<PauseState>) -> Option<PauseState> {
         let (text, is_prefix) = split(name);
@@ -209,6 +213,7 @@ impl PolicyMap {
         if entry.is_empty() {
             entries.remove(text);
         }
+        self.space.count_pause(name, old.is_some(), pause.is_some());
         self.invalidate(name);
         old
     }
@@ -308,6 +313,7 @@ impl PolicyMap {
 
     /// Forgets the pauses of this node alone.
     pub(super) fn forget_pauses_here(&mut self) {
+        self.space.forget_pauses();
         for entries in [&mut self.queues, &mut self.prefixes] {
             entries.retain(|_, entry| {
                 entry.pause_here = None;

@@ -242,7 +242,7 @@ impl Store {
             self.store_policies_soon();
         }
         self.queues.policies.clear();
-        self.tenants = Tenants::default();
+        (self.tenants, self.queues.ledger) = (Tenants::default(), Default::default());
     }
 
     /// What a file of old said about pauses until here counts no more.

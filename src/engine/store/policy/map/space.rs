@@ -1,7 +1,9 @@
 //! The limits of the map. Values, tombstones and purges are counted apart, so that only values can fill it.
 
-use super::PolicyMap;
-use super::entry::Register;
+use std::ops::Bound;
+
+use super::entry::{Entry, Register};
+use super::{PolicyMap, split};
 use crate::engine::api::policy::purge::is_of_purge;
 
 /// Most bytes of values.
@@ -17,12 +19,19 @@ const MAX_DELETED_BYTES: usize = 4 << 20;
 /// What a row is counted beside its text.
 pub(crate) const VALUE_BYTES: usize = 100;
 
+/// The memory of a name: a tree node and a resolved policy.
+const NAME_BYTES: usize = 1500;
+/// Rows are also kept parsed, and take so many times their counted size.
+const ROW_FACTOR: usize = 4;
+
 /// Bytes in use.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Space {
     values: usize,
     deletions: usize,
     purges: usize,
+    /// Pauses of this node alone. Only memory and shares limit them.
+    pauses: usize,
 }
 
 impl Space {
@@ -32,6 +41,25 @@ impl Space {
 
     pub(super) fn remove(&mut self, name: &[u8], field: &[u8], register: &Register) {
         *self.account(field, register) -= size_of_row(name, field, register.value.as_deref());
+    }
+
+    pub(super) fn count_pause(&mut self, name: &[u8], was_there: bool, is_there: bool) {
+        let size = size_of_row(name, b"", None);
+        self.pauses = self.pauses + usize::from(is_there) * size - usize::from(was_there) * size;
+    }
+
+    pub(super) fn forget_pauses(&mut self) {
+        self.pauses = 0;
+    }
+
+    fn add_entry(&mut self, name: &[u8], entry: &Entry) {
+        entry.registers().for_each(|(field, register)| self.add(name, field, register));
+        self.count_pause(name, false, entry.pause_here.is_some());
+    }
+
+    /// All but tombstones.
+    fn live(&self) -> usize {
+        self.values + self.purges + self.pauses
     }
 
     fn account(&mut self, field: &[u8], register: &Register) -> &mut usize {
@@ -58,15 +86,34 @@ fn size_of_row(name: &[u8], field: &[u8], value: Option<&[u8]>) -> usize {
 }
 
 impl PolicyMap {
-    /// What the map counts against `maxmemory`. Each name has a tree node and a resolved policy, and rows are also kept parsed.
+    /// What the map counts against `maxmemory`.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
-        const NAME_BYTES: usize = 1500;
         if self.queues.is_empty() && self.prefixes.is_empty() && self.schedules.is_empty() {
             return 0;
         }
         let names = self.queues.len() + self.prefixes.len() + self.schedules.len();
-        names * NAME_BYTES + 4 * (self.space.values + self.space.purges) + 2 * self.space.deletions
+        names * NAME_BYTES + ROW_FACTOR * self.space.live() + 2 * self.space.deletions
+    }
+
+    /// The same for the names that a tenant stands for, without tombstones, which its users cannot remove.
+    pub(crate) fn heap_bytes_of(&self, tenant: &[u8]) -> usize {
+        let ((text, is_prefix), mut space, mut names) = (split(tenant), Space::default(), 0);
+        for (entries, _) in self.tables() {
+            let from = entries.range::<[u8], _>((Bound::Included(text), Bound::Unbounded));
+            let own = from
+                .take_while(|(name, _)| if is_prefix { name.starts_with(text) } else { name[..] == *text });
+            for (name, entry) in own.filter(|(_, entry)| entry.has_effect()) {
+                space.add_entry(name, entry);
+                names += 1;
+            }
+        }
+        names * NAME_BYTES + ROW_FACTOR * space.live()
+    }
+
+    /// The same for so many bytes of rows under one new name.
+    pub(crate) const fn heap_bytes_for(row_bytes: usize) -> usize {
+        NAME_BYTES + ROW_FACTOR * row_bytes
     }
 
     /// How many bytes this value would add, beyond the one that it replaces.
@@ -110,15 +157,14 @@ impl PolicyMap {
         };
         // Tombstones count only while they cannot be dropped.
         let counts_deletions = self.space.deletions > 2 * COLLECTED_FROM;
-        let fits = |used: Space| {
-            used.values + used.purges + if counts_deletions { used.deletions } else { 0 } + more <= free
-        };
+        let fits =
+            |used: Space| used.live() + if counts_deletions { used.deletions } else { 0 } + more <= free;
         if fits(self.space) {
             return true;
         }
         let mut own = Space::default();
         for (name, entry) in self.entries().filter(|(name, _)| is_own(name)) {
-            entry.registers().for_each(|(field, register)| own.add(&name, field, register));
+            own.add_entry(&name, entry);
         }
         fits(own)
     }

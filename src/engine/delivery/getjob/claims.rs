@@ -1,0 +1,59 @@
+//! What a blocked GETJOB reserves: its place in each line, and the queues that it creates.
+
+use super::{Next, Slot};
+use crate::engine::api::input::ClientId;
+use crate::engine::api::reply::Refusal;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::heap::block_bytes;
+use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
+use crate::engine::store::queue::line::WaiterKey;
+use crate::types::UnixMillis;
+
+/// A place in a line.
+pub(super) const LINE_BYTES: usize = size_of::<QueueId>() + size_of::<WaiterKey>();
+/// A client that waits, without its places.
+const WAITER_BYTES: usize =
+    size_of::<Slot>() + size_of::<(UnixMillis, u32)>() + size_of::<(ClientId, u32)>() + 32;
+/// A long list is checked after so many names each, so that it is refused before it is collected.
+const NAMES_PER_CHECK: usize = 1024;
+
+/// The queues with these names, in their order. Creates all that are missing, or none.
+pub(super) fn reserve_lines<'a>(
+    store: &mut Store,
+    names: impl Iterator<Item = &'a [u8]>,
+) -> Result<(Vec<QueueId>, Reservation), Refusal> {
+    let (mut ids, mut missing, mut claim) = (Vec::new(), Vec::new(), Claim::default());
+    for (at, name) in names.enumerate() {
+        claim.add(store, Some(name), Cost::wait(LINE_BYTES + if at == 0 { WAITER_BYTES } else { 0 }));
+        ids.push(store.queues.find(name).unwrap_or_else(|| {
+            claim.add(store, Some(name), Cost::queue(name));
+            missing.push((at, name));
+            QueueId::NONE
+        }));
+        if ids.len().is_multiple_of(NAMES_PER_CHECK) {
+            store.check_claim(&claim)?;
+        }
+    }
+    let reservation = store.reserve(claim)?;
+    for (at, name) in missing {
+        ids[at] = store.queues.intern(name);
+    }
+    for id in &ids {
+        store.queues.open(*id, store.rt.now);
+    }
+    Ok((ids, reservation))
+}
+
+/// The claim of a client that waits in these lines for a while, and then goes on with `next`.
+pub(super) fn claim_for(store: &Store, queues: &[QueueId], next: &Next) -> Claim {
+    let names = match next {
+        Next::Pattern(_) => 0,
+        Next::Fetch { queues, .. } => {
+            queues.iter().map(|name| size_of_val(name) + block_bytes(name.len())).sum()
+        }
+    };
+    let (mut claim, first) = (Claim::default(), queues.first().map(|id| store.queues.name(*id)));
+    claim.add(store, first, Cost::wait(WAITER_BYTES + names + queues.len() * LINE_BYTES));
+    claim
+}

@@ -1,0 +1,72 @@
+//! What each request asks of the meter (`store/memory/meter.rs`) before it runs.
+//!
+//! The match has no default, so a new request must say here what it makes the node hold, or who reserves that.
+
+use crate::engine::api::reply::Refusal;
+use crate::engine::api::request::Request;
+use crate::engine::api::request::fenced::FencedAct;
+use crate::engine::features::qconf;
+use crate::engine::store::Store;
+use crate::engine::store::memory::meter::{Cost, Purpose};
+
+/// Frees memory if it is short, and tells why the request is refused, if it is.
+#[inline]
+pub(super) fn refusal_of(store: &mut Store, request: &Request<'_>) -> Option<Refusal> {
+    // In a cluster, the acknowledgement of an unknown job is stored.
+    let only_frees = matches!(request, Request::AckJob { result: None, .. }) && store.nodes.is_alone();
+    if only_frees { None } else { check(store, request).err() }
+}
+
+#[inline(never)]
+fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
+    if store.is_short_of_memory() {
+        store.free_memory();
+    }
+    match request {
+        Request::AckJob { ids, result: Some(result) } => {
+            store.check_node(Purpose::Result, Cost::payload(ids.len() * result.len()))
+        }
+        Request::Fenced(fenced, ..) => match fenced.act {
+            FencedAct::Ack { result: Some(result) } => {
+                store.check_node(Purpose::Result, Cost::payload(result.len()))
+            }
+            _ => Ok(()),
+        },
+        // Admission reserves the jobs. Until then the request may wait for other nodes.
+        Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
+            store.check_node(Purpose::Wait, Cost::NONE)
+        }
+        Request::QConf(_) | Request::Pause { .. } | Request::Topic(_) | Request::Cron(_) => {
+            qconf::stored_by(store, request)
+                .map_or(Ok(()), |stored| store.check_node(Purpose::Settings, stored.cost()))
+        }
+        // These reserve when they block.
+        Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(_) => Ok(()),
+        // A reason or a report is dropped if it has no room.
+        Request::Nack { .. } | Request::Working { .. } => Ok(()),
+        // A node runs a fixed number of these tasks, and admission reserves their jobs.
+        Request::Move { .. } | Request::Replay { .. } | Request::Order { .. } => Ok(()),
+        // These hold only their reply.
+        Request::Key(_)
+        | Request::Show { .. }
+        | Request::QLen { .. }
+        | Request::QPeek { .. }
+        | Request::QStat { .. }
+        | Request::QScan(_)
+        | Request::JScan(_)
+        | Request::Global(_)
+        | Request::ReadKept(_)
+        | Request::AskPiece(_)
+        | Request::Hello => Ok(()),
+        // These must work on a full node.
+        Request::AckJob { result: None, .. }
+        | Request::FastAck { .. }
+        | Request::DelJob { .. }
+        | Request::Enqueue { .. }
+        | Request::Dequeue { .. }
+        | Request::Cancel { .. }
+        | Request::QPurge { .. }
+        | Request::Cluster(_)
+        | Request::FlushAll => Ok(()),
+    }
+}

@@ -1,0 +1,224 @@
+//! The meter: whatever a client makes this node hold is checked here, against the node and its tenants, before it is allocated.
+//!
+//! The caller states a [`Cost`] and a [`Purpose`]. The purpose selects the limits, so that a full node or tenant refuses new work
+//! first, and what drains it last:
+//!
+//! | Purpose | Node | Tenant |
+//! | --- | --- | --- |
+//! | `Jobs` | 95 % of `maxmemory`; a batch or a fan-out up to the hard limit | the quota |
+//! | `Progress` | 95 % | the quota |
+//! | `Note` | the hard limit | twice the quota |
+//! | `Result` | what eviction can free | twice the quota |
+//! | `Wait`, `Settings` | the hard limit, but the headroom in any case | the quota |
+//!
+//! Jobs, queues and policies are counted by their tables from then on. A blocked request keeps a [`Reservation`] instead.
+//! Connections have their own limit, which bounds each reply (`api/effect/limit.rs`).
+
+use std::collections::BTreeMap;
+
+use crate::engine::api::policy::Policy;
+use crate::engine::api::reply::Refusal;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::queue_table::ledger::name_cost;
+
+/// What memory is needed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// New jobs, with all that they will become.
+    Jobs,
+    /// A worker's progress report.
+    Progress,
+    /// Other text that a worker attaches to a stored job, such as the reason of a NACK.
+    Note,
+    /// The result of a job.
+    Result,
+    /// A blocked request, and the queues that it creates.
+    Wait,
+    /// Policies, pauses, bindings and schedules.
+    Settings,
+}
+
+/// Bytes, by the accounts that a tenant has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cost {
+    /// Not bytes, but the number of jobs.
+    pub(crate) jobs: u64,
+    /// Bodies, attributes, progress reports and outcomes.
+    pub(crate) payload: u64,
+    /// The rest of jobs: records, other extras, and what they reserve for their fan-out and their outcome.
+    pub(crate) records: u64,
+    pub(crate) queues: u64,
+    pub(crate) waits: u64,
+    pub(crate) settings: u64,
+}
+
+impl Cost {
+    pub(crate) const NONE: Cost = Cost { jobs: 0, payload: 0, records: 0, queues: 0, waits: 0, settings: 0 };
+
+    pub(crate) const fn payload(bytes: usize) -> Cost {
+        Cost { payload: bytes as u64, ..Cost::NONE }
+    }
+
+    pub(crate) const fn records(bytes: usize) -> Cost {
+        Cost { records: bytes as u64, ..Cost::NONE }
+    }
+
+    /// A queue that does not exist yet.
+    pub(crate) const fn queue(name: &[u8]) -> Cost {
+        Cost { queues: name_cost(name), ..Cost::NONE }
+    }
+
+    pub(crate) const fn wait(bytes: usize) -> Cost {
+        Cost { waits: bytes as u64, ..Cost::NONE }
+    }
+
+    pub(crate) const fn settings(bytes: usize) -> Cost {
+        Cost { settings: bytes as u64, ..Cost::NONE }
+    }
+
+    pub(crate) fn gain(&mut self, more: Cost) {
+        self.jobs += more.jobs;
+        self.payload += more.payload;
+        self.records += more.records;
+        self.queues += more.queues;
+        self.waits += more.waits;
+        self.settings += more.settings;
+    }
+
+    pub(crate) fn lose(&mut self, less: Cost) {
+        self.jobs -= less.jobs;
+        self.payload -= less.payload;
+        self.records -= less.records;
+        self.queues -= less.queues;
+        self.waits -= less.waits;
+        self.settings -= less.settings;
+    }
+
+    fn bytes(self) -> u64 {
+        self.payload + self.records + self.queues + self.waits + self.settings
+    }
+}
+
+/// Costs by the name of a tenant.
+type Shares = BTreeMap<Box<[u8]>, Cost>;
+
+/// What a request will hold while it is blocked. It may name the queues or jobs of several tenants.
+#[derive(Debug, Default)]
+pub(crate) struct Claim {
+    total: Cost,
+    shares: Option<Box<Shares>>,
+}
+
+/// A claim that was granted. It counts until [`Store::release`].
+#[derive(Debug, Default)]
+#[must_use]
+pub(crate) struct Reservation {
+    bytes: usize,
+    shares: Option<Box<Shares>>,
+}
+
+impl Claim {
+    /// Adds a cost, which the tenants of `queue` share if it has any.
+    #[inline]
+    pub(crate) fn add(&mut self, store: &Store, queue: Option<&[u8]>, cost: Cost) {
+        self.total.gain(cost);
+        if let Some(queue) = queue.filter(|_| store.tenants.exist()) {
+            self.share(&store.queues.policies.told(queue), cost);
+        }
+    }
+
+    #[inline(never)]
+    fn share(&mut self, policy: &Policy, cost: Cost) {
+        for tenant in &policy.tenants {
+            let shares = self.shares.get_or_insert_default();
+            match shares.get_mut(tenant) {
+                Some(share) => share.gain(cost),
+                None => _ = shares.insert(tenant.clone(), cost),
+            }
+        }
+    }
+}
+
+impl Store {
+    /// Whether this node and the tenants of a queue with this policy have room for `cost`.
+    pub(crate) fn check_room(&self, purpose: Purpose, policy: &Policy, cost: Cost) -> Result<(), Refusal> {
+        self.check_node(purpose, cost)?;
+        policy.tenants.iter().try_for_each(|tenant| self.check_tenant(tenant, purpose, cost))
+    }
+
+    /// The node's part of [`Store::check_room`].
+    #[inline]
+    pub(crate) fn check_node(&self, purpose: Purpose, cost: Cost) -> Result<(), Refusal> {
+        let (max, bytes) = (self.rt.settings.maxmemory, cost.bytes());
+        let fits = || self.used_memory() + bytes <= max.saturating_add(self.headroom());
+        let has_headroom = |held: usize| held as u64 + bytes <= self.headroom();
+        let has_room = max == 0
+            || match purpose {
+                Purpose::Jobs | Purpose::Note => fits(),
+                Purpose::Progress => !self.is_short_of_memory(),
+                Purpose::Result => !self.refuses_results(bytes as usize),
+                // The queues of a backlog must not keep its workers out.
+                Purpose::Wait if cost.queues == 0 => has_headroom(self.memory.waiters) || fits(),
+                Purpose::Wait => has_headroom(self.memory.waiters + self.queues.bytes()) || fits(),
+                Purpose::Settings => has_headroom(self.queues.policies.heap_bytes()) || fits(),
+            };
+        if has_room { Ok(()) } else { Err(Refusal::OutOfMemory) }
+    }
+
+    /// Whether a claim would be granted.
+    #[inline]
+    pub(crate) fn check_claim(&self, claim: &Claim) -> Result<(), Refusal> {
+        self.check_node(Purpose::Wait, claim.total)?;
+        let Some(shares) = &claim.shares else { return Ok(()) };
+        shares.iter().try_for_each(|(tenant, cost)| self.check_tenant(tenant, Purpose::Wait, *cost))
+    }
+
+    /// Grants a claim if there is room. The queues in it count when the caller creates them.
+    #[inline]
+    pub(crate) fn reserve(&mut self, claim: Claim) -> Result<Reservation, Refusal> {
+        self.check_claim(&claim)?;
+        Ok(self.grant(claim))
+    }
+
+    /// Grants a claim of a request that was admitted already.
+    #[inline]
+    pub(crate) fn grant(&mut self, Claim { total, shares }: Claim) -> Reservation {
+        self.memory.waiters += total.waits as usize;
+        if let Some(shares) = &shares {
+            shares.iter().for_each(|(tenant, cost)| self.tenants.begin_wait(tenant, cost.waits));
+        }
+        Reservation { bytes: total.waits as usize, shares }
+    }
+
+    /// A blocked request holds a few more bytes, which only the node counts.
+    pub(crate) fn extend(&mut self, reservation: &mut Reservation, bytes: usize) {
+        self.memory.waiters += bytes;
+        reservation.bytes += bytes;
+    }
+
+    #[inline]
+    pub(crate) fn release(&mut self, Reservation { bytes, shares }: Reservation) {
+        self.memory.waiters -= bytes;
+        if let Some(shares) = shares {
+            shares.iter().for_each(|(tenant, cost)| self.tenants.end_wait(tenant, cost.waits));
+        }
+    }
+
+    /// The ID of a queue that a worker names, unless the name is new and there is no room for it. A queue must follow.
+    pub(crate) fn intern_if_room(&mut self, name: &[u8]) -> Option<QueueId> {
+        self.queues.find(name).or_else(|| {
+            self.check_room(Purpose::Wait, &self.queues.policies.told(name), Cost::queue(name)).ok()?;
+            Some(self.queues.intern(name))
+        })
+    }
+
+    /// How many bytes of bodies background work may have on their way to other nodes.
+    pub(crate) fn transfer_window(&self) -> u64 {
+        const LARGEST: u64 = 64 << 20;
+        match self.rt.settings.maxmemory {
+            0 => LARGEST,
+            max => (max / 16).min(LARGEST),
+        }
+    }
+}
