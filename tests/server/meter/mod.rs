@@ -123,6 +123,13 @@ fn queues_that_workers_name_count_against_their_tenant_until_they_are_idle() {
 }
 
 #[test]
+fn patterns_that_workers_name_count_against_their_tenant() {
+    let (mut node, long) = (Shared::start(), "n".repeat(1000));
+    assert!(node.fill(|n| format!("GETJOB NOHANG FROM PATTERN a.{n}{long}*")).starts_with("FULL"));
+    assert_eq!(node.tenant.run(&format!("GETJOB NOHANG FROM PATTERN a.0{long}*")), Value::NullArray);
+}
+
+#[test]
 fn blocked_requests_count_against_their_tenant_until_they_end() {
     let mut node = Shared::start();
     let id = text(&node.tenant.run("ADDJOB a.q x 0"));
