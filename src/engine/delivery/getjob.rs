@@ -5,7 +5,7 @@
 //!
 //! Invariants: a client waits at most once; a line counts exactly its places that are not void.
 
-mod claims;
+pub(super) mod claims;
 
 use super::Delivery;
 use super::patterns::{LOOK_AGAIN, MOST_LINES, PatternWait};

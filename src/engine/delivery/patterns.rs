@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Delivery;
 use super::getjob::awaits_permit;
+use super::getjob::claims::claim_for_pattern;
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
@@ -17,6 +18,7 @@ use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
+use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
 use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
@@ -44,11 +46,13 @@ const FEW_QUEUES: usize = 32;
 const WORKERS_PER_HELD_QUEUE: usize = 16;
 /// How many lines are joined for one message with names.
 const JOINS_PER_MESSAGE: usize = 2048;
+/// What a prefix in use takes here, beside two copies of its text. The queue table counts its index.
+const PATTERN_BYTES: usize = 400;
 
 /// What a client wants that named its queues by a pattern.
 #[derive(Debug)]
 pub(crate) struct PatternWait {
-    prefix: Box<[u8]>,
+    pub(super) prefix: Box<[u8]>,
     /// Its place among the workers that wait by patterns.
     ticket: u64,
     count: u64,
@@ -71,6 +75,8 @@ struct Pattern {
     used_at: UnixMillis,
     /// Its entry in [`Patterns::due`].
     due: Option<UnixMillis>,
+    /// Empty if another node has named the prefix first.
+    reservation: Reservation,
 }
 
 /// All prefixes in use.
@@ -84,6 +90,17 @@ pub(crate) struct Patterns {
 impl Patterns {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Takes a prefix of a client into use, if it is in use already or there is room for it.
+    fn admit(&mut self, store: &mut Store, prefix: &[u8]) -> Result<(), Refusal> {
+        if !self.by_prefix.contains_key(prefix) {
+            let mut claim = Claim::default();
+            claim.add(store, Some(prefix), Cost::wait(PATTERN_BYTES + 2 * prefix.len()));
+            let reservation = store.reserve(claim)?;
+            self.touch(store, prefix, INDEX_SLOTS).reservation = reservation;
+        }
+        Ok(())
     }
 
     /// Notes the use of a prefix, and indexes `slots` more slots for it if it is new or `slots` is unlimited.
@@ -157,6 +174,7 @@ impl Patterns {
             } else if expiry > now {
                 self.attend_by(store, &prefix, expiry);
             } else {
+                store.release(std::mem::take(&mut pattern.reservation));
                 self.by_prefix.remove(&prefix);
                 store.queues.forget_prefix(&prefix);
             }
@@ -202,6 +220,9 @@ impl Delivery {
             Wait::For(span) => store.rt.now + span,
         };
         let prefix = request.pattern.strip_suffix(b"*").unwrap_or(request.pattern);
+        if let Err(refusal) = self.patterns.admit(store, prefix) {
+            return out.reply(client, Reply::Refused(refusal));
+        }
         if request.wait == Wait::No {
             // A transaction cannot wait for the index, nor for a wildcard policy to reach the queues.
             self.patterns.touch(store, prefix, usize::MAX);
@@ -256,6 +277,8 @@ impl Delivery {
             out.reply(client, Reply::NoJob);
         } else if store.nodes.is_leaving() {
             out.reply(client, Reply::Refused(Refusal::Leaving));
+        } else if let Err(refusal) = store.check_claim(&claim_for_pattern(store, &wait, held.len())) {
+            out.reply(client, Reply::Refused(refusal));
         } else {
             self.wait_by_pattern(store, client, PatternWait { count: 1, ..wait }, held, out);
         }

@@ -3,6 +3,7 @@
 use super::{Next, Slot};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::Refusal;
+use crate::engine::delivery::patterns::PatternWait;
 use crate::engine::runtime::handles::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::heap::block_bytes;
@@ -46,14 +47,27 @@ pub(super) fn reserve_lines<'a>(
 }
 
 /// The claim of a client that waits in these lines for a while, and then goes on with `next`.
-pub(super) fn claim_for(store: &Store, queues: &[QueueId], next: &Next) -> Claim {
-    let names = match next {
-        Next::Pattern(_) => 0,
+pub(super) fn claim_for(store: &Store, lines: &[QueueId], next: &Next) -> Claim {
+    match next {
+        Next::Pattern(wait) => claim_for_pattern(store, wait, lines.len()),
         Next::Fetch { queues, .. } => {
-            queues.iter().map(|name| size_of_val(name) + block_bytes(name.len())).sum()
+            let names = queues.iter().map(|name| size_of_val(name) + block_bytes(name.len())).sum();
+            claim_for_waiter(store, queues.first().map(|name| &**name), names, lines.len())
         }
-    };
-    let (mut claim, first) = (Claim::default(), queues.first().map(|id| store.queues.name(*id)));
-    claim.add(store, first, Cost::wait(WAITER_BYTES + names + queues.len() * LINE_BYTES));
+    }
+}
+
+/// The claim of a client that waits by a pattern, in so many lines.
+pub(in crate::engine::delivery) fn claim_for_pattern(
+    store: &Store,
+    wait: &PatternWait,
+    lines: usize,
+) -> Claim {
+    claim_for_waiter(store, Some(&wait.prefix), block_bytes(wait.prefix.len()), lines)
+}
+
+fn claim_for_waiter(store: &Store, queue: Option<&[u8]>, text_bytes: usize, lines: usize) -> Claim {
+    let mut claim = Claim::default();
+    claim.add(store, queue, Cost::wait(WAITER_BYTES + text_bytes + lines * LINE_BYTES));
     claim
 }
