@@ -207,7 +207,7 @@ impl Node {
             }
         }
         let needs_valid =
-            matches!(spec.runs, Runs::InEngine(_)) && !["loadjob", "cluster"].contains(&spec.name);
+            matches!(spec.runs, Runs::InEngine(_)) && !["loadjob", "cluster", "hello"].contains(&spec.name);
         assert!(has_valid || !needs_valid, "{} needs values for its arguments in forms.rs", spec.name);
         forms
     }

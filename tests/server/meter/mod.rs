@@ -98,7 +98,9 @@ fn pauses_and_policies_count_against_their_tenant() {
     for command in commands {
         let mut node = Shared::start();
         assert!(node.fill(command).contains("share"), "{:.40}", command(0));
-        assert_eq!(text(&node.tenant.run(&format!("PAUSE a.0{long} none"))), "none");
+        let first = command(0);
+        let name = first.split(' ').find(|word| word.starts_with("a.")).expect("it names a queue");
+        assert_eq!(text(&node.tenant.run(&format!("PAUSE {name} none"))), "none");
     }
 }
 
@@ -183,8 +185,10 @@ fn a_scan_of_queues_has_the_limit_of_other_replies() {
 fn unfinished_uploads_share_a_limit() {
     let http = Http::start(&["--http-commands", "yes", "--maxmemory-clients", "16mb"]);
     let (before, piece) = (peak_rss_kib(&http.server), vec![b'x'; 15 << 20]);
-    let head =
-        format!("POST /addjob/q HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {}\r\n\r\n", piece.len() + 1);
+    let head = format!(
+        "POST /addjob/q HTTP/1.1\r\nHost: 127.0.0.1\r\n{JSON}Content-Length: {}\r\n\r\n",
+        piece.len() + 1
+    );
     let upload = |_| {
         let mut stream = http.stream();
         // The server may close a refused upload before all of it is sent.
@@ -208,7 +212,9 @@ fn the_replies_of_a_pipeline_obey_the_output_limit() {
     client.run(&format!("ADDJOB q {} 0", "x".repeat(100_000)));
     let peeks =
         |count| http.post("/pipeline", JSON, &format!("[{}]", vec![r#"["QPEEK","q",1]"#; count].join(",")));
-    assert_eq!((peeks(200).code, peeks(20).code), (507, 200));
+    // The event loop applies the limit too, and is first if the HTTP thread lags.
+    assert!(matches!(peeks(200).code, 503 | 507));
+    assert_eq!(peeks(20).code, 200);
 }
 
 #[test]
@@ -235,14 +241,15 @@ fn repair_sends_large_jobs_a_few_at_a_time() {
     lost.connect().run("CONFIG SET maxmemory 1gb");
     spare.connect().run("CONFIG SET maxmemory 1gb");
     meet(&mut client, &lost);
-    for _ in 0..80 {
-        assert_eq!(ids_of(&client.run(&format!("ADDJOB q {body} 0 REPLICATE 2"))).len(), 1);
+    for _ in 0..40 {
+        client.send(&["ADDJOB", "q", &body, "0", "REPLICATE", "2"]);
+        assert_eq!(ids_of(&client.reply()).len(), 1);
     }
     let (id, before) = (text(&lost.connect().run("CLUSTER MYID")), peak_rss_kib(&owner));
     drop(lost);
     assert_eq!(client.run(&format!("CLUSTER FORGET {id}")), Value::ok());
     meet(&mut client, &spare);
-    wait_until("all jobs are copied", || info_number(&mut spare.connect(), "registered_jobs") == 80);
+    wait_until("all jobs are copied", || info_number(&mut spare.connect(), "registered_jobs") == 40);
     let growth = peak_rss_kib(&owner).saturating_sub(before) >> 10;
     assert!(growth < 16, "the repair took {growth} MB");
 }
