@@ -67,7 +67,9 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         | Request::QStat { queue }
         | Request::Global(Global::Len(queue) | Global::Queue(queue))
         | Request::Pause { queue, change: None, broadcast: false } => see(Need::Queue(queue, Right::Read)),
-        Request::Pause { queue, .. } | Request::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
+        Request::Pause { queue, .. } | Request::PauseFor { queue, .. } | Request::QPurge { queue, .. } => {
+            see(Need::Queue(queue, Right::Both))
+        }
         Request::QConf(request) => needs_of_qconf(request, see),
         Request::Move { from, what } => {
             see(Need::Queue(from, Right::Both));

@@ -25,7 +25,7 @@ impl Binding {
 }
 
 impl Client {
-    /// QBIND: `queue` gets each job that is added to `topic` and whose attributes match `filter`.
+    /// QBIND: `queue` gets each job that is added to `topic` and that matches `filter`.
     pub fn bind(
         &mut self,
         topic: impl AsRef<[u8]>,

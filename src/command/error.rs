@@ -127,6 +127,10 @@ pub enum CommandError {
     Timing(TimingError),
     /// MOVE does not understand what follows the name of the queue.
     MoveForm,
+    /// PAUSE … FOR lacks a direction or a duration.
+    PauseForm,
+    /// QPURGE got a filter with BODY.
+    PurgeByBody,
     /// QCONF has no such subcommand, or the subcommand has a wrong number of arguments.
     QconfSubcommand,
     /// QCONF names a field that policies of queues do not have.
@@ -179,6 +183,10 @@ const NOT_A_TIME: &str =
     "ERR AT must be a time with its offset, such as 2027-03-01T09:00:00+02:00, or milliseconds since 1970";
 
 /// How MOVE is written.
+const PAUSE_FORM: &str =
+    "ERR PAUSE with FOR takes in, out or all, and a duration above zero, as in PAUSE queue out FOR 30s";
+const PURGE_BY_BODY: &str =
+    "ERR QPURGE cannot filter by BODY; MOVE the matching jobs to another queue and purge that";
 const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second] [WHERE filter], or queue STATE, or queue STOP; \
                          the numbers are above zero, and the queues differ";
 
@@ -299,6 +307,8 @@ impl CommandError {
             CommandError::BadNodeId => "ERR Invalid node identifier",
             CommandError::LeavingArgument => "ERR Wrong argument for CLUSTER LEAVING. Use 'yes' or 'no'",
             CommandError::MoveForm => MOVE_FORM,
+            CommandError::PauseForm => PAUSE_FORM,
+            CommandError::PurgeByBody => PURGE_BY_BODY,
             CommandError::QconfSubcommand => {
                 "ERR QCONF takes SET queue field value [field value ...], GET queue [field ...], \
                  DEL queue [field ...] or LIST"

@@ -24,6 +24,7 @@ mod job;
 mod manual;
 mod options;
 mod order;
+mod pause;
 mod policy;
 mod queue;
 pub mod reply;

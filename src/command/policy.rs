@@ -78,6 +78,10 @@ fn parse_qpurge(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         4 if args.at(2).eq_ignore_ascii_case(b"WHERE") => Some(Box::new(arguments::filter(args.at(3))?)),
         _ => return Err(CommandError::Syntax),
     };
+    // A purge is tested wherever a job turns up later, and none of those places can wait for a spilled body.
+    if filter.as_ref().is_some_and(|filter| filter.reads_body()) {
+        return Err(CommandError::PurgeByBody);
+    }
     Ok(Request::QPurge { queue: args.into_arg(1), filter })
 }
 

@@ -1,5 +1,5 @@
 //! Fetching jobs and putting them back, and queues as such: GETJOB, ENQUEUE, NACK, DEQUEUE, WORKING, QLEN,
-//! QPEEK, QSTAT, PAUSE.
+//! QPEEK, QSTAT.
 
 use super::ack::{TOKEN, fenced, token};
 use super::arguments;
@@ -9,13 +9,11 @@ use super::options::{self, OptionRow};
 use super::order::{self, IN_FORM};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::internal::{Attempt, Request};
-use crate::engine::{
-    Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, Order, PauseState, Wait, With,
-};
+use crate::engine::{Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, Order, Wait, With};
 use crate::types::extras::MAX_PROGRESS;
 use crate::types::{Args, JobId, Millis};
 
-const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the queue");
+pub(super) const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the queue");
 
 const GLOBAL: ArgDoc = ArgDoc {
     token: Some("GLOBAL"),
@@ -144,25 +142,6 @@ pub(super) const QSTAT: CommandSpec = CommandSpec {
         let queue = args.into_arg(1);
         Ok(if global { Request::Global(Global::Queue(queue)) } else { Request::QStat { queue } })
     }),
-    ..CommandSpec::BASE
-};
-
-pub(super) const PAUSE: CommandSpec = CommandSpec {
-    name: "pause",
-    arity: Arity::AtLeast(3),
-    flags: Flags::READONLY.and(Flags::FAST),
-    group: Group::Queues,
-    summary: "Pauses or resumes a queue's input or output, and returns its state.",
-    args: &[
-        QUEUE,
-        ArgDoc::required(
-            "in|out|all|none|state|bcast",
-            ArgType::Text,
-            "the new state; state only reads it, and bcast applies it to all nodes",
-        )
-        .multiple(),
-    ],
-    runs: Runs::InEngine(parse_pause),
     ..CommandSpec::BASE
 };
 
@@ -395,33 +374,6 @@ fn parse_nack(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
 }
 
-/// Words take effect from left to right, starting from "nothing paused".
-fn parse_pause(args: Args<'_>) -> Result<Request<'_>, CommandError> {
-    let mut state = PauseState::NONE;
-    let (mut changes, mut broadcast) = (false, false);
-    for word in args.iter().skip(2) {
-        let is = |option: &str| option.as_bytes().eq_ignore_ascii_case(word);
-        if is("state") {
-            continue;
-        } else if is("bcast") {
-            broadcast = true;
-            continue;
-        } else if is("in") {
-            state.input = true;
-        } else if is("out") {
-            state.output = true;
-        } else if is("all") {
-            state = PauseState { input: true, output: true };
-        } else if is("none") {
-            state = PauseState::NONE;
-        } else {
-            return Err(CommandError::Syntax);
-        }
-        changes = true;
-    }
-    Ok(Request::Pause { queue: args.into_arg(1), change: changes.then_some(state), broadcast })
-}
-
 #[cfg(test)]
 mod tests {
     use crate::command::testing::{BAD_ID, ID, UNKNOWABLE_ID, check_parsing};
@@ -565,29 +517,5 @@ mod tests {
         ] {
             check_parsing(line, expected);
         }
-    }
-
-    #[test]
-    fn pause_words_take_effect_from_left_to_right() {
-        for (words, change, broadcast) in [
-            ("in", "Some(in)", false),
-            ("IN OUT", "Some(all)", false),
-            ("all", "Some(all)", false),
-            ("none", "Some(none)", false),
-            ("in none", "Some(none)", false),
-            ("none in", "Some(in)", false),
-            ("all none out", "Some(out)", false),
-            ("state", "None", false),
-            ("state bcast", "None", true),
-            ("bcast out state", "Some(out)", true),
-        ] {
-            check_parsing(
-                &format!("PAUSE q {words}"),
-                &format!("Pause {{ queue: \"q\", change: {change}, broadcast: {broadcast} }}"),
-            );
-        }
-        check_parsing("PAUSE q in what", "-ERR syntax error");
-        check_parsing("PAUSE q ''", "-ERR syntax error");
-        check_parsing("PAUSE q", "-ERR wrong number of arguments for 'pause' command");
     }
 }

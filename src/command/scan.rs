@@ -185,7 +185,7 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
         "WHERE",
         "filter",
         ArgType::Text,
-        "only jobs whose attributes match, such as \"region = eu AND total > 100\"",
+        "only jobs that match, such as \"region = eu AND total > 100\"",
         |options, value| {
             options.filter = Some(Box::new(arguments::filter(value)?));
             Ok(())

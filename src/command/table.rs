@@ -44,7 +44,7 @@ const ROWS: [CommandSpec; COUNT] = numbered([
     queue::NACK,
     queue::DEQUEUE,
     queue::WORKING,
-    queue::PAUSE,
+    super::pause::PAUSE,
     connection::ECHO,
     connection::SELECT,
     connection::RESET,

@@ -109,6 +109,9 @@ fn show(request: &Request<'_>) -> String {
             text(queue),
             change.map_or("None".to_owned(), |change| format!("Some({})", change.word()))
         ),
+        Request::PauseFor { queue, state, span } => {
+            format!("PauseFor {} {} {}ms", text(queue), state.word(), span.0)
+        }
         Request::QConf(QConf::Set { queue, values }) => {
             let values =
                 values.iter().map(|(field, value)| format!("{}={}", field.name(), value.escape_ascii()));

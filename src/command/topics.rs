@@ -17,7 +17,7 @@ pub(super) const WHERE: ArgDoc = ArgDoc {
     ..ArgDoc::required(
         "filter",
         ArgType::Text,
-        "only jobs whose attributes match, such as \"region = eu AND total > 100\"",
+        "only jobs that match, such as \"region = eu AND total > 100\"",
     )
     .optional()
 };

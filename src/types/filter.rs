@@ -1,14 +1,20 @@
-//! Filters over the attributes of jobs: `region = eu AND total > 100`. The grammar is the same wherever jobs are chosen.
+//! Filters over the attributes and JSON bodies of jobs: `region = eu AND total > 100`. The grammar is the same wherever jobs
+//! are chosen.
 //!
 //! ```text
-//! filter    = condition { AND condition }
-//! condition = name operator value | name IN ( value { , value } ) | name PREFIX value | name EXISTS
+//! filter    = all { OR all }
+//! all       = term { AND term }
+//! term      = ( filter ) | subject test
+//! subject   = name | BODY ( path { , path } )
+//! test      = operator value | IN ( value { , value } ) | PREFIX value | EXISTS
 //! operator  = "=" | "!=" | "<" | "<=" | ">" | ">="
 //! ```
 //!
 //! Names and values are words, or text in single or double quotes, in which a backslash takes the next character as it is.
-//! There is no OR and there are no parentheses: two bindings, or two commands, are an OR. So a filter takes little time for a
-//! job, however it is written.
+//! OR and BODY are keywords only where 0.4.0 accepted no word, so `state = OR` and `body.size > 1` keep their meaning.
+
+#[cfg(feature = "server")]
+mod json;
 
 use std::fmt;
 #[cfg(feature = "server")]
@@ -17,21 +23,52 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use super::Extras;
 use super::decimal::Decimal;
 use super::extras::{ATTRIBUTES, Pairs};
+#[cfg(feature = "server")]
+pub(crate) use json::JsonBody;
 
 /// Most bytes of a filter.
 const MAX_LEN: usize = 4096;
+/// Most levels of parentheses, and most keys of a path. The error texts repeat these numbers.
+const MAX_DEPTH: usize = 8;
+/// Most conditions on the body, whose values may be long.
+const MAX_BODY_CONDITIONS: usize = 16;
 
 /// A filter. A job without the attribute that a condition names does not pass it, except with `!=`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     text: Box<[u8]>,
-    conditions: Box<[Condition]>,
+    root: Expression,
+    /// Whether it has OR, parentheses or BODY.
+    is_extended: bool,
+    reads_body: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Condition {
-    name: Box<[u8]>,
-    test: Test,
+enum Expression {
+    Any(Vec<Expression>),
+    All(Vec<Expression>),
+    Condition(Subject, Test),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Subject {
+    Attribute(Box<[u8]>),
+    Body(Box<Path>),
+}
+
+/// Keys of objects and indexes of arrays, from the outside in.
+type Path = [Box<[u8]>];
+
+/// What a condition finds in a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server reads bodies"))]
+enum Found<'a> {
+    Nothing,
+    Text(&'a [u8]),
+    /// An object or an array.
+    Container,
+    /// The body is not at hand, so the condition may hold.
+    Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,13 +151,13 @@ impl Filter {
             return Err(FilterError::TooLong);
         }
         let words = split(text)?;
-        let mut rest = &words[..];
-        let mut conditions = vec![condition(&mut rest)?];
-        while !rest.is_empty() {
-            sign(&mut rest, "AND", "AND between two conditions")?;
-            conditions.push(condition(&mut rest)?);
+        let mut parser = Parser { rest: &words, is_extended: false, body_conditions: 0 };
+        let root = parser.any(0)?;
+        if !parser.rest.is_empty() {
+            return expected(parser.rest, "AND or OR between two conditions");
         }
-        Ok(Filter { text: text.into(), conditions: conditions.into() })
+        let reads_body = parser.body_conditions > 0;
+        Ok(Filter { text: text.into(), root, is_extended: parser.is_extended || reads_body, reads_body })
     }
 
     /// The text that it was read from.
@@ -130,51 +167,98 @@ impl Filter {
 
     /// The filter as versions before 0.2.0 read it: a quoted number is still a number.
     pub(crate) fn with_numbers_unquoted(mut self) -> Filter {
-        for condition in &mut self.conditions {
-            if let Test::Is(_, word) = &mut condition.test {
-                word.quoted &= Decimal::parse(&word.text).is_none();
-            }
-        }
+        self.root.unquote_numbers();
         self
     }
 
-    /// Whether a job with these extras passes.
+    /// Whether a job with these extras passes, if its body has no JSON fields.
     pub fn admits(&self, extras: &Extras<'_>) -> bool {
-        let attributes = extras.get(ATTRIBUTES).unwrap_or_default();
-        self.conditions.iter().all(|condition| {
-            let mut pairs = Pairs::new(attributes);
-            let value = pairs.find(|(name, _)| **name == *condition.name).map(|(_, value)| value);
-            match (&condition.test, value) {
-                (Test::Is(Comparison::Unequal, _), None) => true,
-                (_, None) => false,
-                (Test::Exists, Some(_)) => true,
-                (Test::In(values), Some(value)) => values.iter().any(|other| **other == *value),
-                (Test::Prefix(prefix), Some(value)) => value.starts_with(prefix),
-                (Test::Is(comparison, other), Some(value)) => comparison.holds(value, other),
-            }
-        })
+        self.root.holds(extras.get(ATTRIBUTES).unwrap_or_default(), &|_| Found::Nothing)
     }
 }
 
-/// Keys, by which many filters are searched for those that a job may pass.
 #[cfg(feature = "server")]
 impl Filter {
-    /// A job that passes has one of these keys. None if the filter requires no value, or allows many.
+    /// Whether nodes up to 0.4.0 cannot read it.
+    pub(crate) fn is_extended(&self) -> bool {
+        self.is_extended
+    }
+
+    pub(crate) fn reads_body(&self) -> bool {
+        self.reads_body
+    }
+
+    /// Whether a job with these extras and this body passes.
+    pub(crate) fn admits_job(&self, extras: &Extras<'_>, body: &JsonBody<'_>) -> bool {
+        self.root.holds(extras.get(ATTRIBUTES).unwrap_or_default(), &|path| body.find(path))
+    }
+
+    /// A job that passes has one of these keys, by which many filters are searched. None if the filter requires no value of an
+    /// attribute, or allows many.
     pub(crate) fn keys(&self) -> Vec<u64> {
-        const MOST_KEYS: usize = 16;
-        let keys = self.conditions.iter().find_map(|Condition { name, test }| match test {
-            Test::Is(Comparison::Equal, word) => Some(vec![key(name, &word.text)]),
-            Test::In(values) if values.len() <= MOST_KEYS => {
-                Some(values.iter().map(|value| key(name, value)).collect())
-            }
-            _ => None,
-        });
-        keys.unwrap_or_default()
+        self.root.keys().unwrap_or_default()
     }
 
     /// One key for each attribute of a job.
     pub(crate) fn keys_of_job(extras: &Extras<'_>) -> impl Iterator<Item = u64> {
         Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).map(|(name, value)| key(name, value))
+    }
+}
+
+impl Expression {
+    fn holds<'a>(&self, attributes: &'a [u8], in_body: &dyn Fn(&Path) -> Found<'a>) -> bool {
+        match self {
+            Expression::Any(parts) => parts.iter().any(|part| part.holds(attributes, in_body)),
+            Expression::All(parts) => parts.iter().all(|part| part.holds(attributes, in_body)),
+            Expression::Condition(Subject::Body(path), test) => test.holds(in_body(path)),
+            Expression::Condition(Subject::Attribute(wanted), test) => {
+                let pair = Pairs::new(attributes).find(|(name, _)| **name == **wanted);
+                test.holds(pair.map_or(Found::Nothing, |(_, value)| Found::Text(value)))
+            }
+        }
+    }
+
+    fn unquote_numbers(&mut self) {
+        match self {
+            Expression::Any(parts) | Expression::All(parts) => {
+                parts.iter_mut().for_each(Self::unquote_numbers)
+            }
+            Expression::Condition(_, Test::Is(_, word)) => {
+                word.quoted &= Decimal::parse(&word.text).is_none()
+            }
+            Expression::Condition(..) => {}
+        }
+    }
+
+    #[cfg(feature = "server")]
+    fn keys(&self) -> Option<Vec<u64>> {
+        const MOST_KEYS: usize = 16;
+        let keys = match self {
+            Expression::Any(parts) => parts.iter().map(Self::keys).collect::<Option<Vec<_>>>()?.concat(),
+            Expression::All(parts) => parts.iter().find_map(Self::keys)?,
+            Expression::Condition(Subject::Attribute(name), Test::Is(Comparison::Equal, word)) => {
+                vec![key(name, &word.text)]
+            }
+            Expression::Condition(Subject::Attribute(name), Test::In(values)) => {
+                values.iter().map(|value| key(name, value)).collect()
+            }
+            Expression::Condition(..) => return None,
+        };
+        (keys.len() <= MOST_KEYS).then_some(keys)
+    }
+}
+
+impl Test {
+    fn holds(&self, found: Found<'_>) -> bool {
+        match (self, found) {
+            (_, Found::Unknown)
+            | (Test::Is(Comparison::Unequal, _), Found::Nothing | Found::Container)
+            | (Test::Exists, Found::Text(_) | Found::Container) => true,
+            (_, Found::Nothing | Found::Container) => false,
+            (Test::In(values), Found::Text(value)) => values.iter().any(|other| **other == *value),
+            (Test::Prefix(prefix), Found::Text(value)) => value.starts_with(prefix),
+            (Test::Is(comparison, other), Found::Text(value)) => comparison.holds(value, other),
+        }
     }
 }
 
@@ -254,12 +338,83 @@ fn quoted(mut rest: &[u8], quote: u8) -> Result<(Vec<u8>, &[u8]), FilterError> {
     Err(FilterError::OpenQuote)
 }
 
-fn condition(rest: &mut &[Word]) -> Result<Condition, FilterError> {
-    let name = value(rest, "the name of an attribute")?;
+struct Parser<'a> {
+    rest: &'a [Word],
+    is_extended: bool,
+    body_conditions: usize,
+}
+
+impl Parser<'_> {
+    /// Takes the next word if it is this sign.
+    fn takes(&mut self, sign: &str) -> bool {
+        self.rest.first().is_some_and(|word| word.is(sign)) && self.rest.split_off_first().is_some()
+    }
+
+    /// `depth` counts the open parentheses.
+    fn any(&mut self, depth: usize) -> Result<Expression, FilterError> {
+        let mut parts = vec![self.all(depth)?];
+        while self.takes("OR") {
+            self.is_extended = true;
+            parts.push(self.all(depth)?);
+        }
+        Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::Any(parts) })
+    }
+
+    fn all(&mut self, depth: usize) -> Result<Expression, FilterError> {
+        let mut parts = vec![self.term(depth)?];
+        while self.takes("AND") {
+            parts.push(self.term(depth)?);
+        }
+        Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::All(parts) })
+    }
+
+    fn term(&mut self, depth: usize) -> Result<Expression, FilterError> {
+        let subject = match self.rest {
+            [open, ..] if open.is("(") && depth == MAX_DEPTH => {
+                return expected(self.rest, "at most 8 levels of parentheses");
+            }
+            [open, rest @ ..] if open.is("(") => {
+                (self.rest, self.is_extended) = (rest, true);
+                let inner = self.any(depth + 1)?;
+                return sign(&mut self.rest, ")", "AND, OR or a closing parenthesis").map(|()| inner);
+            }
+            [body, open, rest @ ..] if body.is("BODY") && open.is("(") => {
+                if self.body_conditions == MAX_BODY_CONDITIONS {
+                    return expected(self.rest, "at most 16 conditions on the body");
+                }
+                (self.rest, self.body_conditions) = (rest, self.body_conditions + 1);
+                Subject::Body(self.path()?)
+            }
+            _ => Subject::Attribute(value(&mut self.rest, "the name of an attribute")?),
+        };
+        Ok(Expression::Condition(subject, test(&mut self.rest)?))
+    }
+
+    /// Dots and commas separate the keys. What is quoted is one key.
+    fn path(&mut self) -> Result<Box<Path>, FilterError> {
+        let mut keys: Vec<Box<[u8]>> = Vec::new();
+        while keys.is_empty() || self.takes(",") {
+            let before = self.rest;
+            let word = operand(&mut self.rest, "the name of a field")?;
+            for key in word.text.split(|byte| *byte == b'.' && !word.quoted) {
+                if !word.quoted && (key.is_empty() || key == b"$" || key.contains(&b'[')) {
+                    return expected(before, "a path such as items.0.price");
+                } else if keys.len() == MAX_DEPTH {
+                    return expected(before, "a path of at most 8 fields");
+                }
+                keys.push(key.into());
+            }
+        }
+        sign(&mut self.rest, ")", "a comma or a closing parenthesis")?;
+        Ok(keys.into())
+    }
+}
+
+fn test(rest: &mut &[Word]) -> Result<Test, FilterError> {
     let Some((operator, behind)) = rest.split_first() else { return expected(rest, OPERATOR) };
     *rest = behind;
     let comparison = COMPARISONS.iter().find(|(sign, _)| operator.is(sign));
-    let test = match comparison {
+    Ok(match comparison {
         Some((_, comparison)) => Test::Is(*comparison, operand(rest, "a value")?),
         None if operator.is("PREFIX") => Test::Prefix(value(rest, "a value")?),
         None if operator.is("EXISTS") => Test::Exists,
@@ -274,8 +429,7 @@ fn condition(rest: &mut &[Word]) -> Result<Condition, FilterError> {
             Test::In(values.into())
         }
         None => return expected(std::slice::from_ref(operator), OPERATOR),
-    };
-    Ok(Condition { name, test })
+    })
 }
 
 const OPERATOR: &str = "=, !=, <, <=, >, >=, IN, PREFIX or EXISTS behind the name";
@@ -348,6 +502,10 @@ mod tests {
             ("missing != x", true),
             ("missing EXISTS", false),
             ("'region' = 'eu'", true),
+            ("region = us OR total > 99", true),
+            ("region = eu or region = us AND total < 99", true),
+            ("(region = eu OR region = us) AND total < 99", false),
+            ("((((((((region = eu))))))))", true),
         ] {
             let filter = Filter::parse(filter.as_bytes()).unwrap_or_else(|error| panic!("{filter}: {error}"));
             assert_eq!(filter.admits(&order), passes, "{}", String::from_utf8_lossy(filter.text()));
@@ -367,7 +525,15 @@ mod tests {
                 "the filter needs =, !=, <, <=, >, >=, IN, PREFIX or EXISTS behind the name where it says eu",
             ),
             ("region =", "the filter lacks a value at its end"),
-            ("region = eu OR total > 5", "the filter needs AND between two conditions where it says OR"),
+            (
+                "region = eu XOR total > 5",
+                "the filter needs AND or OR between two conditions where it says XOR",
+            ),
+            ("(a = 1", "the filter lacks AND, OR or a closing parenthesis at its end"),
+            ("(((((((((a = 1)))))))))", "the filter needs at most 8 levels of parentheses where it says ("),
+            ("BODY() = 1", "the filter needs the name of a field where it says )"),
+            ("BODY($.a[0]) = 1", "the filter needs a path such as items.0.price where it says $.a[0]"),
+            ("BODY(a.b.c.d.e.f.g.h, i) = 1", "the filter needs a path of at most 8 fields where it says i"),
             ("region = eu AND", "the filter lacks the name of an attribute at its end"),
             ("region IN eu", "the filter needs an opening parenthesis behind IN where it says eu"),
             ("region IN (eu us)", "the filter needs a comma or a closing parenthesis where it says us"),
@@ -379,6 +545,17 @@ mod tests {
             );
         }
         assert_eq!(Filter::parse(&[b'a'; MAX_LEN + 1]), Err(FilterError::TooLong));
+        let on_body = |count| Filter::parse(vec!["BODY(a) = 1"; count].join(" OR ").as_bytes()).is_ok();
+        assert_eq!([MAX_BODY_CONDITIONS, MAX_BODY_CONDITIONS + 1].map(on_body), [true, false]);
+    }
+
+    #[test]
+    fn the_new_keywords_are_still_names_and_values() {
+        let job = job(&[("state", "OR"), ("or", "1"), ("body", "2"), ("body.size", "3")]);
+        for text in ["state = OR", "state IN (WA, OR) AND or = 1", "body IN (2)", "body.size = 3"] {
+            let filter = Filter::parse(text.as_bytes()).expect(text);
+            assert!(filter.admits(&job) && !filter.is_extended(), "{text}");
+        }
     }
 
     proptest! {

@@ -1,7 +1,7 @@
 //! A retained job, as the outcome of a queue with `keep-body yes` holds it.
 
 use super::extras::{ATTRIBUTES, KEPT, SPILLED};
-use super::{Ctime, Extras, Filter, SpilledBody};
+use super::{Ctime, Extras, Filter, JsonBody, SpilledBody};
 
 /// What is kept of a job, as it lies in its outcome: creation, and four texts with their lengths. Versions before 0.3 wrote and
 /// read only the first three.
@@ -48,7 +48,7 @@ impl<'a> KeptJob<'a> {
         let Some(filter) = filter else { return true };
         let mut extras = Extras::NONE;
         extras.set(ATTRIBUTES, self.attributes);
-        filter.admits(&extras)
+        filter.admits_job(&extras, &JsonBody::new(self.body))
     }
 }
 

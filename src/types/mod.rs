@@ -50,6 +50,8 @@ pub(crate) use durations::{Durations, JobDurations};
 pub use ended::{Comings, EndReason, Ended};
 pub use extras::Extras;
 pub use figures::{Holdups, QueueFigures};
+#[cfg(feature = "server")]
+pub(crate) use filter::JsonBody;
 pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};

@@ -55,6 +55,8 @@ pub struct Node {
     pub rc1: bool,
     /// It is of an older version, which announces these features and no others.
     old: Option<Features>,
+    /// Whether each step is audited, which takes time in proportion to the jobs and queues.
+    pub is_audited: bool,
     peers: BTreeMap<LinkId, Option<Features>>,
     /// How far its clock is ahead of that of the test.
     pub skew: Millis,
@@ -176,6 +178,7 @@ impl Net {
             features: Vec::new(),
             rc1: false,
             old: None,
+            is_audited: true,
             peers: BTreeMap::new(),
             skew: Millis(0),
             clients: BTreeMap::new(),
@@ -381,7 +384,9 @@ impl Net {
         let now = self.now + self.nodes[place].skew;
         self.nodes[place].engine.step(now, input, &mut effects);
         self.perform(place, &effects);
-        if let Err(why) = self.nodes[place].engine.audit() {
+        if self.nodes[place].is_audited
+            && let Err(why) = self.nodes[place].engine.audit()
+        {
             panic!("node {place}: {why}");
         }
     }

@@ -70,6 +70,7 @@ mod secret;
 mod spill;
 mod spill_faults;
 mod spill_files;
+mod spill_filters;
 mod startup;
 mod tenant_guides;
 mod tenants;

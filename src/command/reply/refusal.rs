@@ -37,6 +37,8 @@ const FAN_OUT_TOO_LARGE: &str = "OOM The AOF records for the queues bound to thi
                                  send smaller or fewer jobs, or bind fewer queues";
 const IS_REPLAYING: &str =
     "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
+const MEMBER_TOO_OLD: &str =
+    "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
 /// The text of a refusal, its first word included.
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
@@ -102,6 +104,8 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::PermitInTransaction => {
             "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI"
         }
+        Refusal::MemberTooOld => MEMBER_TOO_OLD,
+        Refusal::BodyBeingRead => "ERR A spilled body is being read for the filter of a binding, try later",
         Refusal::RetainedUnanswered(nodes) => return retained_unanswered(nodes),
         Refusal::Partial { jobs, cause } => return partial(jobs, cause),
     };

@@ -140,5 +140,7 @@ released_enum! {
         /// DEBUG FLUSHALL: forgets all jobs and queues of this node.
         FlushAll,
     }
-    from_core -> Option<Request<'a>> {}
+    from_core -> Option<Request<'a>> {
+        CoreRequest::PauseFor { .. } => None,
+    }
 }

@@ -153,6 +153,8 @@ released_enum! {
     from_core -> Refusal {
         CoreRefusal::ReplyTooLarge | CoreRefusal::RecordsTooLarge | CoreRefusal::FanOutTooLarge => Refusal::OutOfMemory,
         CoreRefusal::IsReplaying => Refusal::TooManyReplays,
+        CoreRefusal::MemberTooOld => Refusal::NotEnoughNodes,
+        CoreRefusal::BodyBeingRead => Refusal::QueueFull,
         CoreRefusal::OwnerUnanswered => Refusal::Stale,
         CoreRefusal::RetainedUnanswered(_) | CoreRefusal::Partial { .. } | CoreRefusal::PermitInTransaction => Refusal::NotEnoughNodes,
     }

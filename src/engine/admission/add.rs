@@ -2,6 +2,7 @@
 
 use super::admit::{self, Spec};
 use super::origin::Origin;
+use super::targets;
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
@@ -59,18 +60,27 @@ pub(crate) fn add_jobs(
     if store.exceeds_log_limit(bodies.len() * model.queue.len()) {
         return out.reply(client, Reply::Refused(Refusal::RecordsTooLarge));
     }
-    let batch = Some(usage);
+    let (batch, queue) = (Some(usage), model.queue);
     let draft = match admit::admit(store, replicator, Spec { batch, ..Spec::of(model) }, Origin::Client) {
         Ok(draft) => draft,
         Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
     };
     store.rt.effort.add_jobs(bodies.len());
+    let routes_by_body = targets::routes_by_body(store, queue);
     let make = |(number, body): (u64, BodyArg<'_>)| {
         let ctime = draft.ctime.map(|first| Ctime(first.0 + number));
-        store.make(Draft { body: body.into(), ctime, ..draft.clone() })
+        let extras =
+            routes_by_body.then(|| targets::narrow_targets(store, queue, &draft.extras, body.bytes()));
+        let mut draft = Draft { body: body.into(), ctime, ..draft.clone() };
+        if let Some(extras) = extras {
+            draft.extras = extras;
+        }
+        store.make(draft)
     };
     let jobs: Vec<JobIndex> = (0..).zip(bodies).map(make).collect();
     if create::needs_others(store, &draft) && draft.replication != Replication::Async {
+        // One message carries a batch only if it is short, and has the extras of its jobs once.
+        let bytes = if routes_by_body { usize::MAX } else { bytes };
         return replicator.wait_for_batch(store, client, jobs, &draft, bytes, out);
     }
     if draft.replication == Replication::OnDisk {

@@ -6,6 +6,7 @@
 use std::num::NonZeroU16;
 
 use super::origin::Origin;
+use super::targets::Content;
 use super::{room, targets};
 use crate::engine::api::body::JobBody;
 use crate::engine::api::policy::Policy;
@@ -86,7 +87,9 @@ pub(crate) fn admit(
         check_queue(store, replicator, &job, name, &policy, batch)?;
     }
     let targets_purged_until = match policy.says_more {
-        true => targets::add_targets(store, &mut job, &policy, origin, &mut terms)?,
+        true => {
+            targets::add_targets(store, &mut job, &policy, origin, Content::of(source, batch), &mut terms)?
+        }
         false => None,
     };
     // A job that enters its own queue again takes the room of its source.

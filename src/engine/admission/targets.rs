@@ -1,19 +1,39 @@
 //! A job that enters a topic takes the list of its bound queues with it, so that every holder can fan it out alike.
 
+use std::collections::BTreeSet;
+
 use super::admit::{Terms, default_retry, is_strictly_ordered};
 use super::origin::Origin;
 use crate::engine::api::policy::PolicyField;
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::AddJob;
+use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
-use crate::engine::store::policy::map::QueuePolicy;
+use crate::engine::store::policy::map::{Bindings, QueuePolicy};
+use crate::engine::store::tenants::Usage;
 use crate::types::extras::{GROUP, Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
-use crate::types::{Millis, Span32, UnixMillis};
+use crate::types::{Extras, JsonBody, Millis, Span32, UnixMillis};
 
 /// After what time without a sign of the node that added it another holder fans a job out.
 const FAN_OUT_AGAIN: Millis = Millis(2000);
+
+/// Where the filters of bindings find the body of a new job.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Content {
+    Own,
+    /// That of this job, which may be spilled.
+    Source(JobIndex),
+    /// The job is the model of a batch. It lists the queues that any body could reach, for [`narrow_targets`].
+    Batch,
+}
+
+impl Content {
+    pub(super) fn of(source: Option<JobIndex>, batch: Option<Usage>) -> Content {
+        source.map_or(if batch.is_some() { Content::Batch } else { Content::Own }, Content::Source)
+    }
+}
 
 /// If the job's queue is a topic, notes the bound queues that get the job, and raises its terms to what they ask for.
 ///
@@ -25,6 +45,7 @@ pub(super) fn add_targets(
     job: &mut AddJob<'_>,
     policy: &QueuePolicy,
     origin: Origin,
+    content: Content,
     terms: &mut Terms,
 ) -> Result<Option<UnixMillis>, Refusal> {
     if !policy.is_topic() || job.extras.get(STAYS).is_some() {
@@ -33,9 +54,8 @@ pub(super) fn add_targets(
     // A status check that is redriven or replayed is still one.
     let is_check = matches!(origin, Origin::Move | Origin::Replay) && is_derived(&job.extras);
     let origin = if is_check { Origin::StatusCheck } else { origin };
-    let bindings = store.queues.policies.bindings(job.queue);
-    let followed = bindings.filter(|all| all.any().is_some_and(|one| origin.follows(one, job.queue)));
-    let lists: Vec<Vec<&[u8]>> = followed.map(|bindings| bindings.queues_for(&job.extras)).collect();
+    await_body(store, job.queue, origin, content)?;
+    let lists = bound_queues(store, job, origin, content);
     if lists.is_empty() {
         job.extras.set(STAYS, b"");
         return Ok(None);
@@ -76,7 +96,8 @@ pub(super) fn add_targets(
             terms.replicate = terms.replicate.max(bound.replicate.unwrap_or(1)).max(majority);
         }
     }
-    store.rt.effort.add_jobs(lists.iter().map(Vec::len).sum());
+    let listed = lists.iter().map(Vec::len).sum();
+    store.rt.effort.add_jobs(listed);
     // A node of an earlier release may have joined since the bindings were made.
     if !store.can_all_read_targets(targets.len() + ttls.len()) && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);
@@ -89,4 +110,58 @@ pub(super) fn add_targets(
         terms.retry = Span32::new(FAN_OUT_AGAIN);
     }
     Ok(purged_until)
+}
+
+/// A move waits until a spilled body is at hand for the filters of its destination.
+fn await_body(store: &mut Store, topic: &[u8], origin: Origin, content: Content) -> Result<(), Refusal> {
+    if let (Origin::Move, Content::Source(source)) = (origin, content)
+        && routes_by_body(store, topic)
+        && !matches!(store.body_for_filters(&store.jobs[source]), Some(Ok(_)))
+    {
+        store.want_bodies_from(source);
+        return Err(Refusal::BodyBeingRead);
+    }
+    Ok(())
+}
+
+/// The queues that get the job, for the topic's own bindings and those of each pattern.
+fn bound_queues<'a>(
+    store: &'a Store,
+    job: &AddJob<'a>,
+    origin: Origin,
+    content: Content,
+) -> Vec<Vec<&'a [u8]>> {
+    let body = match content {
+        Content::Source(source) if store.jobs[source].body.spilled().is_some() => {
+            // A dead letter or a status check cannot wait for the disk. It goes to each queue that may want it.
+            store.body_for_filters(&store.jobs[source]).and_then(Result::ok).unwrap_or_else(JsonBody::unknown)
+        }
+        Content::Own | Content::Source(_) => JsonBody::new(job.body.bytes()),
+        Content::Batch => JsonBody::unknown(),
+    };
+    let bindings = store.queues.policies.bindings(job.queue);
+    let followed = bindings.filter(|all| all.any().is_some_and(|one| origin.follows(one, job.queue)));
+    followed.map(|bindings| bindings.queues_for(&job.extras, &body)).collect()
+}
+
+/// Whether a binding of the topic has a filter with BODY.
+pub(super) fn routes_by_body(store: &Store, topic: &[u8]) -> bool {
+    store.queues.policies.bindings(topic).any(Bindings::read_bodies)
+}
+
+/// The extras of a batch's model, without the bound queues whose filters reject this body.
+pub(super) fn narrow_targets(
+    store: &Store,
+    topic: &[u8],
+    model: &Extras<'_>,
+    body: &[u8],
+) -> Extras<'static> {
+    let Some(all) = model.get(TARGETS) else { return model.to_static() };
+    let (body, mut targets) = (JsonBody::new(body), Vec::new());
+    let bindings = store.queues.policies.bindings(topic);
+    let queues: BTreeSet<&[u8]> = bindings.flat_map(|bindings| bindings.queues_for(model, &body)).collect();
+    Pairs::new(all)
+        .filter(|(queue, _)| queues.contains(queue))
+        .for_each(|pair| Pairs::push(&mut targets, pair));
+    model.with(TARGETS, &targets)
 }

@@ -422,6 +422,10 @@ pub enum Refusal {
     OwnerUnanswered,
     /// GETJOB in a transaction would have to wait for another node's permit.
     PermitInTransaction,
+    /// A member would ignore an option of the command.
+    MemberTooOld,
+    /// A binding's filter needs the job's body, which is being read from the disk.
+    BodyBeingRead,
     /// A command may have left jobs out.
     Partial {
         /// How many it has handled.
@@ -453,6 +457,7 @@ impl Refusal {
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",
+            Refusal::BodyBeingRead => "a spilled body is being read",
             Refusal::Paused => "the queue is paused",
             Refusal::QueueFull | Refusal::QueueTooLong => "the queue is full",
             Refusal::TenantFull | Refusal::TenantTooFast => "the tenant is over its quota",

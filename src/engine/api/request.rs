@@ -118,6 +118,15 @@ pub enum Request<'a> {
         /// Whether to tell the other nodes.
         broadcast: bool,
     },
+    /// PAUSE … FOR: pauses a queue on all nodes for some time.
+    PauseFor {
+        /// The queue.
+        queue: &'a [u8],
+        /// The directions; at least one.
+        state: PauseState,
+        /// How long.
+        span: Millis,
+    },
     /// QCONF: what queues are told to do.
     QConf(QConf<'a>),
     /// QLEN, QSTAT and QSCAN with GLOBAL: what all nodes know.

@@ -94,6 +94,8 @@ pub(crate) enum Purpose {
     Retained { asked_by: NodeId, question: u64, range: RetainedRange },
     /// The next piece of ENQUEUE IN or CANCEL IN.
     Bulk { asked_by: NodeId, request: u64 },
+    /// The cache of bodies for filters.
+    Filters,
     /// A body that another holder cannot read.
     Body { id: JobId, to: NodeId },
     /// An outcome that a leaving node offers to another one.

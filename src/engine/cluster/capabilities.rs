@@ -31,6 +31,13 @@ impl Cluster {
         self.those_maybe_with(Features::EXTRAS).without(self.those_with(Features::EXTRAS))
     }
 
+    /// Whether a member lacks some of these features, or lacked them when it was last heard.
+    pub(crate) fn has_member_without(&self, features: Features) -> bool {
+        let lacks = |node| self.table[node].last_features.is_some_and(|known| !known.contains(features));
+        self.members().iter().any(lacks)
+            || !self.those_known_without(features).union(self.those_of_rc1()).is_empty()
+    }
+
     /// More than half of the members.
     pub(crate) fn majority(&self) -> u16 {
         (self.size() / 2 + 1) as u16

@@ -348,7 +348,7 @@ impl Cluster {
         if self.table[node].features == features {
             return;
         }
-        self.table.update(node, |row| row.features = features);
+        self.table.update(node, |row| (row.features, row.last_features) = (features, features));
         if let Some(link) = self.table.link_up(node) {
             turn.out.push(Effect::PeerFeatures { link, features });
             let members = self.table.members();

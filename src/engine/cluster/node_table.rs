@@ -121,6 +121,8 @@ pub(super) struct Node {
     pub(super) fail: bool,
     /// What it announced; `None` is a node of RC1, or one that was not heard yet.
     pub(super) features: Option<Features>,
+    /// The same, but kept when the link closes.
+    pub(super) last_features: Option<Features>,
     /// Whether it knew only RC1's protocol when it answered on a link that is gone.
     pub(super) spoke_rc1: bool,
     pub(super) link: Option<Link>,
@@ -152,6 +154,7 @@ impl Node {
             pfail: false,
             fail: false,
             features: None,
+            last_features: None,
             spoke_rc1: false,
             link: None,
             ping_sent: None,

@@ -19,6 +19,7 @@ pub(crate) mod retry;
 pub(crate) mod schedules;
 pub(crate) mod timers;
 pub(crate) mod topics;
+pub(crate) mod versions;
 pub(crate) mod waitjob;
 pub(crate) mod worker;
 

@@ -211,7 +211,7 @@ impl Engine {
     /// Goes on with what needed the bodies of a fetch.
     fn resume(&mut self, fetch: Fetch, out: &mut Effects) {
         let Engine { store, replicator, searches, features, .. } = self;
-        let reads = BodyReads::of(fetch.bodies);
+        let reads = BodyReads::of(fetch.bodies.clone());
         let find = |id: &NodeId| {
             if *id == store.nodes.me() { Some(NodeIndex::MYSELF) } else { store.nodes.find_member(id) }
         };
@@ -232,6 +232,7 @@ impl Engine {
             Purpose::Bulk { asked_by, request } => {
                 features.bulk.resume_bulk(store, replicator, (asked_by, request), &reads, out);
             }
+            Purpose::Filters => store.bodies_for_filters_came(fetch.bodies),
             Purpose::Body { id, to } => {
                 let Some(node) = find(&to) else { return };
                 unreadable::send_body(store, id, node, &reads, out);

@@ -17,7 +17,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::query::{dashboard, inspect, scan};
-use crate::engine::features::{FeatureSet, qconf, timers, topics, worker};
+use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::Runtime;
 use crate::engine::store::Store;
@@ -262,6 +262,7 @@ impl Engine {
             }
             Request::Cron { .. }
             | Request::Pause { .. }
+            | Request::PauseFor { .. }
             | Request::QConf { .. }
             | Request::Global { .. }
             | Request::ReadKept { .. }
@@ -288,6 +289,7 @@ impl Engine {
     /// Requests about whole queues, their policies and schedules.
     fn queue_request(&mut self, client: ClientId, request: Request<'_>, out: &mut Effects) {
         let reply = match request {
+            _ if versions::is_too_new(&self.store, &request) => Reply::Refused(Refusal::MemberTooOld),
             Request::Cron(request) => {
                 return self.features.schedules.cron(
                     &mut self.store,
@@ -300,6 +302,9 @@ impl Engine {
             }
             Request::Pause { queue, change, broadcast } => {
                 qconf::pause(&mut self.store, queue, change, broadcast, out)
+            }
+            Request::PauseFor { queue, state, span } => {
+                qconf::pause_for(&mut self.store, queue, state, span, out)
             }
             Request::QConf(request) => qconf::qconf(&mut self.store, request, out),
             Request::Global(request) => {
@@ -344,7 +349,7 @@ impl Engine {
     }
 
     /// Requests that only read this node.
-    fn query(&self, request: Request<'_>, out: &mut Effects) -> Reply {
+    fn query(&mut self, request: Request<'_>, out: &mut Effects) -> Reply {
         match request {
             Request::Show { id, worker: false } => self.store.show(id),
             Request::Show { id, worker: true } => inspect::show_with_worker(&self.store, id),
@@ -352,7 +357,7 @@ impl Engine {
             Request::QPeek { queue, count } => inspect::peek(&self.store, queue, count, out),
             Request::QStat { queue } => inspect::queue_stat(&self.store, queue),
             Request::QScan(request) => scan::scan_queues(&self.store, &request),
-            Request::JScan(request) => scan::scan_jobs(&self.store, &request, out),
+            Request::JScan(request) => scan::scan_jobs(&mut self.store, &request, out),
             _ => unreachable!("the caller has handled the others"),
         }
     }

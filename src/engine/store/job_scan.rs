@@ -66,6 +66,29 @@ impl JobScan {
         found
     }
 
+    /// The next slot, while the pass runs.
+    pub(crate) fn cursor(self) -> Option<u64> {
+        self.cursor
+    }
+
+    /// Like [`JobScan::next`], but stops before the slot `end`, if there is one. A job must be in that slot.
+    pub(crate) fn next_before(
+        &mut self,
+        jobs: &JobTable,
+        slots: usize,
+        end: Option<u64>,
+        mut wanted: impl FnMut(&Job) -> bool,
+    ) -> Vec<JobIndex> {
+        let mut found = Vec::new();
+        self.visit(jobs, slots, |index, job| {
+            let is_before = end != Some(index.0.into());
+            found.extend((is_before && wanted(job)).then_some(index));
+            is_before
+        });
+        self.cursor = end.or(self.cursor);
+        found
+    }
+
     /// Shows the jobs in the next `slots` slots, until `visit` returns false.
     pub(crate) fn visit(&mut self, jobs: &JobTable, slots: usize, visit: impl FnMut(JobIndex, &Job) -> bool) {
         self.cursor = self.cursor.map(|cursor| jobs.scan(cursor, slots, visit)).filter(|next| *next != 0);

@@ -152,6 +152,8 @@ impl Store {
             self.outcomes.next_deadline(),
             has_pass.then_some(self.rt.now),
             self.storing_policies.due(),
+            self.queues.policies.next_pause_end(),
+            self.spiller.for_filters.next_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -163,7 +165,9 @@ impl Store {
         self.expire_outcomes();
         self.go_on_purging_outcomes();
         self.go_on_counting();
+        self.end_timed_pauses();
         self.go_on_sweeping();
+        self.fetch_bodies_for_filters(out);
         self.save_changed_nodes(out);
     }
 }

@@ -6,6 +6,7 @@
 pub(crate) mod allocator;
 pub(crate) mod capacity;
 pub(crate) mod chunks;
+mod deadlines;
 pub(crate) mod demand;
 pub(crate) mod directory;
 pub(crate) mod discipline;

@@ -217,17 +217,20 @@ pub(super) fn plots(chart: &Chart) -> Value {
     })
 }
 
-pub(super) const PAUSE_USAGE: &str =
-    "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}\n";
+pub(super) const PAUSE_USAGE: &str = "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}, and may have \"for\": \"30s\"\n";
 pub(super) const BULK_USAGE: &str =
     "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …, \"find\": …}\n";
 
 /// The command by which a queue is paused or opened on all nodes.
 pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let action = object(body, &["queue", "state"])?;
+    let action = object(body, &["queue", "state", "for"])?;
     let state = action.get("state")?.as_str()?;
     let is_known = ["none", "in", "out", "all"].contains(&state);
-    is_known.then_some(vec![b"PAUSE".to_vec(), name(action.get("queue")?)?, state.into(), b"BCAST".to_vec()])
+    let mut words = vec![b"PAUSE".to_vec(), name(action.get("queue")?)?, state.into(), b"BCAST".to_vec()];
+    if let Some(span) = action.get("for") {
+        words.extend([b"FOR".to_vec(), span.as_str()?.into()]);
+    }
+    is_known.then_some(words)
 }
 
 /// The command that enqueues or cancels every matching job.
@@ -300,6 +303,8 @@ mod tests {
             Some("PAUSE a<b out BCAST")
         );
         let raw = br#"{"queue": {"base64": "/w=="}, "state": "out"}"#;
+        let timed = br#"{"queue": "q", "state": "out", "for": "30s"}"#;
+        assert_eq!(line(pause(timed)).as_deref(), Some("PAUSE q out BCAST FOR 30s"));
         assert_eq!(line(pause(raw)).as_deref(), Some("PAUSE \\xff out BCAST"));
         for body in [
             "",

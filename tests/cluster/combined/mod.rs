@@ -16,6 +16,8 @@ mod origin_policies;
 mod origins;
 mod phases;
 mod purge_times;
+mod queue_controls;
+mod rates_per_key;
 mod replay;
 mod retries;
 mod support;

@@ -171,7 +171,7 @@ fields! {
     /// Limit on the bodies of waiting jobs per node, such as `500mb`; 0 is unlimited.
     MaxBytes = "max-bytes", max_bytes: ByteSize = ByteSize(0);
 
-    /// What a [full queue](../guides/queue-limits.md) does: `reject`, `drop-oldest`, `drop-newest` or `dead`.
+    /// What a [full queue](../guides/queue-limits.md) does: `reject`, `drop-oldest`, `drop-newest`, `drop-expiring` or `dead`.
     Overflow = "overflow", overflow: Overflow = Overflow::Reject;
 
     /// Time without workers after which a bound queue is deleted with its bindings and jobs; 0 disables it.

@@ -37,6 +37,9 @@ impl Purge {
             Some(text) => Filter::parse(text).ok()?.with_numbers_unquoted(),
             None => Filter::parse(field.strip_prefix(PURGED_WHERE_TEXT)?).ok()?,
         };
+        if filter.reads_body() {
+            return None;
+        }
         Some(Purge { filter: Arc::new(filter), until: UnixMillis::parse(&[value]).ok()? })
     }
 

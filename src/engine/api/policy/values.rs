@@ -43,23 +43,29 @@ pub enum Overflow {
     DropNewest,
     /// The oldest of the least urgent jobs becomes a dead letter.
     Dead,
+    /// Of the least urgent jobs, the one that expires soonest ends.
+    DropExpiring,
 }
 
 impl Overflow {
-    const WORDS: [(&str, Overflow); 4] = [
+    const WORDS: [(&str, Overflow); 5] = [
         ("reject", Overflow::Reject),
         ("drop-oldest", Overflow::DropOldest),
         ("drop-newest", Overflow::DropNewest),
         ("dead", Overflow::Dead),
+        ("drop-expiring", Overflow::DropExpiring),
     ];
 }
 
 impl Value for Overflow {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        // The first text is released, so only the second can name the later value.
         const EXPECTED: &str = "one of reject, drop-oldest, drop-newest, dead";
+        const DROPS: &str = "one of reject, drop-oldest, drop-newest, drop-expiring, dead";
         let word = one(words, EXPECTED)?;
+        let expected = if word.starts_with(b"drop") { DROPS } else { EXPECTED };
         let found = Overflow::WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
-        found.map(|(_, overflow)| *overflow).ok_or(ValueError::Expected(EXPECTED))
+        found.map(|(_, overflow)| *overflow).ok_or(ValueError::Expected(expected))
     }
 
     fn show(&self) -> Vec<u8> {

@@ -8,8 +8,9 @@ use super::moving::{MOST_TASKS, TICK};
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::replication::ownership::transfer;
-use crate::engine::runtime::handles::{JobIndex, QueueId};
+use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::phase::Phase;
@@ -55,11 +56,14 @@ impl Matches {
     }
 
     /// Does a piece of the search.
-    pub(crate) fn search(&mut self, jobs: &JobTable, queue: Option<QueueId>, slots: usize) {
-        let found = self.scan.next(jobs, slots, usize::MAX, |job| {
-            Some(job.queue) == queue
-                && job.phase == Phase::Queued
-                && self.filter.as_ref().is_none_or(|filter| filter.admits(jobs.extras(job)))
+    pub(crate) fn search(&mut self, store: &mut Store, queue: &[u8]) {
+        let (slots, queue) = (store.scan_slots.take(), store.queues.find(queue));
+        let waits = |job: &Job| Some(job.queue) == queue && job.phase == Phase::Queued;
+        let by_body = self.filter.as_ref().filter(|filter| filter.reads_body()).zip(self.scan.cursor());
+        let end = by_body.and_then(|(filter, cursor)| store.filterable_slots((cursor, slots), filter, waits));
+        let jobs = &store.jobs;
+        let found = self.scan.next_before(jobs, slots, end, |job| {
+            waits(job) && self.filter.as_ref().is_none_or(|filter| store.passes(job, filter))
         });
         self.found.extend(found.into_iter().map(|job| jobs[job].order()));
     }
@@ -133,8 +137,7 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
     let to = store.nodes.find_member(&shipment.to).filter(|node| takers.contains(*node));
     let Some(to) = to else { return false };
     if shipment.matches.is_searching() {
-        let slots = store.scan_slots.take();
-        shipment.matches.search(&store.jobs, store.queues.find(&shipment.queue), slots);
+        shipment.matches.search(store, &shipment.queue);
     }
     let matches = std::iter::from_fn(|| shipment.matches.next(&store.jobs));
     let jobs: Vec<JobIndex> = matches.filter(|job| !store.is_purged(&store.jobs[*job])).take(BATCH).collect();

@@ -308,8 +308,7 @@ fn is_collecting(store: &mut Store, task: &mut Task, out: &mut Effects) -> bool 
 /// The first job that waits in the queue and may go now, and where to.
 fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>)> {
     if let Some(matches) = task.matches.as_mut().filter(|matches| matches.is_searching()) {
-        let slots = store.scan_slots.take();
-        matches.search(&store.jobs, store.queues.find(&task.from), slots);
+        matches.search(store, &task.from);
     }
     let keeps_order = store.rt.now.since(task.last_job_at) < GROUP_TIMEOUT;
     let destination = |index: JobIndex| {

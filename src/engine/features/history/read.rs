@@ -17,6 +17,7 @@ use crate::engine::api::spill::{Purpose, RetainedRange};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::gather::{Gather, Gathered};
 use crate::engine::store::Store;
+use crate::engine::store::spill::for_filters::PARSED_AT_ONCE;
 use crate::engine::store::spill::reads::BodyReads;
 use crate::types::extras::{KEPT, Pairs};
 use crate::types::{Ctime, Filter, JobId, KeptJob, Millis, NodeIndex, NodeSet, SpilledBody, UnixMillis};
@@ -256,18 +257,27 @@ fn kept_here(store: &Store, range: &RetainedRange, most_examined: usize, reads: 
     let policy = store.policy_by_name(store.queues.find(queue), queue);
     let (mut jobs, mut bytes, mut last) = (Vec::new(), 0, from);
     let outcomes = store.outcomes.get_each(store.outcomes.kept.range(queue, from, to));
+    let (reads_body, mut body_bytes) = (filter.as_ref().is_some_and(Filter::reads_body), 0);
     for (examined, (id, outcome)) in outcomes.enumerate() {
         let extras = &outcome.extras;
         let Some((kept, job)) = extras.get(KEPT).and_then(|kept| Some((kept, KeptJob::read(kept)?))) else {
             continue;
         };
         // Jobs that were created at the same instant stay together.
-        if examined >= most_examined && job.created > last {
+        if (examined >= most_examined || body_bytes >= PARSED_AT_ONCE) && job.created > last {
             jobs.push((id, last.0.to_le_bytes().to_vec()));
             return (jobs, false);
         }
         last = job.created;
-        if policy.has_purged(job.created, |filter| job.passes(Some(filter))) || !job.passes(filter.as_ref()) {
+        if policy.has_purged(job.created, |filter| job.passes(Some(filter))) {
+            continue;
+        }
+        let inline = reads_body.then(|| reads.outcome(id, extras));
+        let job = inline.as_ref().and_then(|extras| KeptJob::read(extras.get(KEPT)?)).unwrap_or(job);
+        if reads_body {
+            body_bytes += SpilledBody::of(extras).map_or(job.body.len(), |at| at.len as usize);
+        }
+        if !job.passes(filter.as_ref()) {
             continue;
         }
         if jobs.len() as u32 > count || bytes > ANSWER_BYTES {

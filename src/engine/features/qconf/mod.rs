@@ -12,9 +12,11 @@ use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::store::Store;
+use crate::engine::store::policy::FieldValue;
+use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
 use crate::engine::store::policy::map::{Source, VALUE_BYTES, is_of_schedule};
 use crate::types::value::Value as _;
-use crate::types::{Filter, UnixMillis};
+use crate::types::{Filter, Millis, UnixMillis};
 
 /// QCONF.
 pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) -> Reply {
@@ -23,6 +25,8 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
             if !has_room(store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
+            let ended =
+                if values.chunks(1).any(resumes) { end_of_timed_pauses(store, queue) } else { Vec::new() };
             let values = values.into_iter().map(|(field, value)| {
                 let value = if field == PolicyField::PurgedUntil {
                     not_after_now(store, queue, value)
@@ -31,7 +35,7 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
                 };
                 (field.name().as_bytes().into(), Some(value))
             });
-            let values = values.collect();
+            let values = values.chain(ended).collect();
             store.change_policy(queue, values, out);
             store.store_policies(out);
             Reply::Ok
@@ -86,7 +90,9 @@ fn get(store: &Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -
 fn delete(store: &mut Store, queue: &[u8], fields: &[PolicyField], out: &mut Effects) -> Reply {
     let is_deleted = |name: &[u8]| {
         if !fields.is_empty() {
-            return fields.iter().any(|field| field.name().as_bytes() == name);
+            return fields.iter().any(|field| {
+                field.name().as_bytes() == name || (*field == PolicyField::Pause && is_of_timed_pause(name))
+            });
         }
         // Purged jobs must not come back, a tenant's users must not lift its limits, and bindings go by QUNBIND.
         !is_of_purge(name)
@@ -131,8 +137,42 @@ pub(crate) fn pause(
     } else {
         store.pause_here(name, state);
     }
+    if state == PauseState::NONE {
+        let ended = end_of_timed_pauses(store, name);
+        store.change_policy(name, ended, out);
+    }
     store.storing_policies.at_once();
-    Reply::Pause(state)
+    Reply::Pause(store.queues.policies.told(name).pause)
+}
+
+/// PAUSE … FOR. A pause that ends later stays, so workers that report the same limit do not shorten each other's pauses.
+pub(crate) fn pause_for(
+    store: &mut Store,
+    name: &[u8],
+    state: PauseState,
+    span: Millis,
+    out: &mut Effects,
+) -> Reply {
+    let (policies, end) = (&store.queues.policies, store.rt.now + span);
+    if !policies.has_urgent_room_for(timed_growth(store, name, state, span)) {
+        return Reply::Refused(Refusal::PoliciesFull);
+    }
+    let fields = timed_pause_fields(state).filter(|field| policies.pause_end(name, field) < Some(end));
+    let values = fields.map(|field| (field.into(), Some(end.show().into()))).collect();
+    store.change_policy(name, values, out);
+    Reply::Pause(store.queues.policies.told(name).pause)
+}
+
+fn timed_growth(store: &Store, name: &[u8], state: PauseState, span: Millis) -> usize {
+    let end = (store.rt.now + span).show();
+    timed_pause_fields(state).map(|field| store.queues.policies.growth(name, field, &end)).sum()
+}
+
+/// The deletions that end the timed pauses of a name.
+fn end_of_timed_pauses(store: &Store, name: &[u8]) -> Vec<FieldValue> {
+    let fields = timed_pause_fields(PauseState { input: true, output: true });
+    let set = fields.filter(|field| store.queues.policies.pause_end(name, field).is_some());
+    set.map(|field| (field.into(), None)).collect()
 }
 
 /// Whether these values may be set. A queue can always be resumed. A full map still takes pauses, and changes of existing values.
@@ -179,6 +219,7 @@ pub(crate) fn bytes_stored_by(store: &Store, request: &Request<'_>) -> Option<us
         Request::Pause { queue, change: Some(state), broadcast: true } => {
             of_values(queue, &[(PolicyField::Pause, state.word().as_bytes().into())])
         }
+        Request::PauseFor { queue, state, span } => timed_growth(store, queue, *state, *span),
         Request::QPurge { queue, filter }
             if !relieves(
                 queue,
@@ -208,6 +249,9 @@ impl Source {
             Source::Default => b"default".to_vec(),
             Source::SetFor(name) => [&b"set for "[..], &name].concat(),
             Source::PausedHere(name) => [&b"paused on this node: "[..], &name].concat(),
+            Source::PausedUntil(end, name) => {
+                [format!("paused until {}: ", end.0).as_bytes(), &name].concat()
+            }
         }
     }
 }

@@ -60,21 +60,28 @@ pub(crate) fn scan_queues(store: &Store, request: &QScan) -> Reply {
     Reply::QueueScan { cursor, queues }
 }
 
-pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>, out: &mut Effects) -> Reply {
+pub(crate) fn scan_jobs(store: &mut Store, request: &JScan<'_>, out: &mut Effects) -> Reply {
     let extent = request.budget.extent();
     // A queue that this node has never heard of has no jobs here.
     let queue = request.queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE));
-    let admits = |job: &Job| {
+    let is_candidate = |job: &Job| {
         job.queue != QueueId::NONE
             && queue.is_none_or(|queue| queue == job.queue)
             && request.states.admits(job.state(), active_part(job))
-            && request.filter.as_ref().is_none_or(|filter| filter.admits(store.jobs.extras(job)))
+    };
+    let start = if request.cursor == FIRST_SLOT { 0 } else { request.cursor };
+    let by_body = request.filter.as_deref().filter(|filter| filter.reads_body());
+    let end = by_body.and_then(|filter| store.filterable_slots((start, extent.slots), filter, is_candidate));
+    let (store, mut has_reached_end) = (&*store, false);
+    let admits = |job: &Job| {
+        is_candidate(job) && request.filter.as_ref().is_none_or(|filter| store.passes(job, filter))
     };
     let mut ids = Vec::new();
     let mut jobs = Vec::new();
     let (mut bytes, limit) = (0, out.reply_limit());
-    let mut cursor = store.jobs.scan(request.cursor, extent.slots, |_, job| {
-        if admits(job) {
+    let mut cursor = store.jobs.scan(start, extent.slots, |index, job| {
+        has_reached_end = end == Some(index.0.into());
+        if !has_reached_end && admits(job) {
             match request.reply {
                 JScanReply::Id => ids.push(job.id),
                 JScanReply::All => {
@@ -84,8 +91,11 @@ pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>, out: &mut Effects) -
                 }
             }
         }
-        ids.len() + jobs.len() < extent.elements && bytes <= limit
+        !has_reached_end && ids.len() + jobs.len() < extent.elements && bytes <= limit
     });
+    if let Some(end) = end.filter(|_| has_reached_end) {
+        cursor = if end == 0 { FIRST_SLOT } else { end };
+    }
     // What jobs have left that are over comes after the jobs. It does not tell the queue.
     if cursor == 0 && request.states.admits_done() && request.queue.is_none() {
         let from = if request.cursor >= OUTCOMES { request.cursor << 2 } else { 0 };
@@ -115,6 +125,8 @@ pub(crate) fn scan_jobs(store: &Store, request: &JScan<'_>, out: &mut Effects) -
 
 /// Cursors of JSCAN from here on are places among the outcomes of jobs that are over, without their last two bits.
 const OUTCOMES: u64 = 1 << 62;
+/// The cursor of a JSCAN that waits for the body in slot 0, since 0 means the end.
+const FIRST_SLOT: u64 = 1 << 40;
 
 /// What an active job waits for, if this node knows it. A copy of a job that another node takes care of waits for nothing.
 pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {

@@ -7,6 +7,7 @@ mod bindings;
 mod entry;
 mod resolve;
 mod space;
+pub(crate) mod timed_pauses;
 mod tombstones;
 mod walk;
 
@@ -19,10 +20,12 @@ use crate::engine::api::policy::{Policy, PolicyField};
 use crate::engine::api::request::PauseState;
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
+pub(crate) use bindings::Bindings;
 use entry::{Entry, Register};
 pub(crate) use resolve::{QueuePolicy, Source};
 use space::Space;
 pub(crate) use space::VALUE_BYTES;
+use timed_pauses::{PauseEnds, is_of_timed_pause};
 use tombstones::{Tombstone, Tombstones};
 pub(crate) use walk::Cursor;
 
@@ -51,6 +54,7 @@ pub(crate) struct PolicyMap {
     topics: BTreeSet<Name>,
     /// Each binding as queue and topic.
     bound: BTreeSet<(Name, Name)>,
+    pause_ends: PauseEnds,
     /// The latest time that was ever seen in a stamp.
     clock: HybridClock,
     space: Space,
@@ -80,7 +84,10 @@ impl PolicyMap {
             let known = policy.set(PolicyField::Pause, word).is_ok();
             return known && self.set_pause_here(&row.queue, Some(policy.pause)) != Some(policy.pause);
         };
-        let is_relief = row.value.is_none() || is_of_purge(&row.field) || *row.field == *PAUSE;
+        let is_relief = row.value.is_none()
+            || is_of_purge(&row.field)
+            || *row.field == *PAUSE
+            || is_of_timed_pause(&row.field);
         if (self.space.is_flooded() && !is_relief) || stamp.clock > HybridClock::LATEST {
             return false;
         }
@@ -99,6 +106,9 @@ impl PolicyMap {
         let PolicyRow { queue: name, field, .. } = row;
         let (stamp, new_digest) = (register.stamp, digest_of(name, field, &register));
         self.space.add(name, field, &register);
+        if is_of_timed_pause(field) {
+            self.index_pause_end(row);
+        }
         let (entries, key) = self.entries_for(name, field);
         let entry = entries.entry(key.into()).or_default();
         if **field == *PAUSE {
@@ -187,7 +197,7 @@ impl PolicyMap {
     /// PAUSE for this node alone. False if that changes nothing.
     pub(crate) fn pause_here(&mut self, name: &[u8], state: PauseState) -> bool {
         let old = self.set_pause_here(name, None);
-        let new = (self.told(name).pause != state).then_some(state);
+        let new = (self.untimed_pause(name) != state).then_some(state);
         if new.is_some() {
             self.set_pause_here(name, new);
         }

@@ -140,6 +140,9 @@ impl Store {
     pub(crate) fn policy_changed(&mut self, name: &[u8]) {
         self.store_policies_soon();
         self.follow_tenant(name);
+        if let Some(end) = self.queues.policies.next_pause_end() {
+            self.rt.work_by(end);
+        }
         if !name.ends_with(b"*") && self.queues.policies.told(name).pause != PauseState::NONE {
             // So that QSTAT and QSCAN show it.
             let id = self.queues.intern(name);
@@ -229,6 +232,18 @@ impl Store {
         }
     }
 
+    /// Resumes queues whose timed pauses are over. A wildcard may stand for many queues, so it ends the round.
+    pub(super) fn end_timed_pauses(&mut self) {
+        const MOST_AT_ONCE: usize = 64;
+        for _ in 0..MOST_AT_ONCE {
+            let Some(name) = self.queues.policies.end_due_pause(self.rt.now) else { return };
+            self.policy_changed(&name);
+            if name.ends_with(b"*") {
+                return;
+            }
+        }
+    }
+
     /// Pauses in the append-only file are of a version that kept them there.
     pub(crate) fn restore_pause(&mut self, name: &[u8], state: PauseState) {
         if !self.storing_policies.keeps_pauses {
@@ -269,7 +284,7 @@ impl Store {
             self.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
         }
         if pauses && !name.ends_with(b"*") {
-            let PauseState { input, output } = self.queues.policies.told(name).pause;
+            let PauseState { input, output } = self.queues.policies.untimed_pause(name);
             let message = Message::Pause { queue: name.to_vec().into(), input, output };
             self.nodes.send_all(self.nodes.members().without(able), &message, out);
         }

@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{self, Peekable};
 
+use super::deadlines::Deadlines;
 use super::groups::{Groups, Head, Stage};
 use super::lanes::Lanes;
 use super::limiter::{Limiter, Limits};
@@ -103,6 +104,8 @@ pub(super) struct Discipline {
     tolerated: (u64, u64),
     /// The new jobs that have found no room under `max-bytes`, until room is made.
     arrivals: BTreeSet<JobIndex>,
+    /// Only with `overflow drop-expiring`.
+    deadlines: Option<Box<Deadlines>>,
     /// Keeps the limits, if there are any.
     pub(super) limiter: Option<Box<Limiter>>,
     pub(super) purging: Option<Box<Purging>>,
@@ -112,6 +115,7 @@ impl Discipline {
     pub(super) fn new(rules: Rules) -> Box<Discipline> {
         let mut discipline = Discipline { rules, ..Discipline::default() };
         discipline.follow_limits();
+        discipline.deadlines = discipline.drops_by_deadline().then(Box::default);
         Box::new(discipline)
     }
 
@@ -123,6 +127,7 @@ impl Discipline {
             self.lanes.insert(0, Box::new(Lane { lanes: plain, rank: (0, Reverse(0)) }));
             self.rank_anew(jobs);
             self.count_bytes(jobs);
+            self.deadlines = self.index_deadlines(jobs);
         }
     }
 
@@ -149,6 +154,18 @@ impl Discipline {
         if before.room.counts_bytes() != rules.room.counts_bytes() {
             self.count_bytes(jobs);
         }
+        if self.drops_by_deadline() != self.deadlines.is_some() {
+            self.deadlines = self.index_deadlines(jobs);
+        }
+    }
+
+    fn drops_by_deadline(&self) -> bool {
+        self.rules.room.overflow == Overflow::DropExpiring
+    }
+
+    fn index_deadlines(&self, jobs: &JobTable) -> Option<Box<Deadlines>> {
+        let waiting = self.lanes().flat_map(|lanes| lanes.iter(jobs));
+        self.drops_by_deadline().then(|| Box::new(Deadlines::of(waiting, jobs)))
     }
 
     fn follow_limits(&mut self) {
@@ -269,7 +286,11 @@ impl Discipline {
         };
         let mut plain = self.lanes.values().flat_map(move |lane| by_age(&lane.lanes)).peekable();
         let mut grouped = by_age(&self.groups.by_age).peekable();
+        let mut by_deadline = self.deadlines.as_deref().map(Deadlines::iter);
         iter::from_fn(move || {
+            if let Some(by_deadline) = &mut by_deadline {
+                return by_deadline.next();
+            }
             let other = grouped.peek().copied();
             plain.next_if(|job| other.is_none_or(|other| precedes(*job, other))).or_else(|| grouped.next())
         })
@@ -313,6 +334,9 @@ impl Discipline {
     /// Adds a job, which must be in no queue, at its place in the order.
     pub(super) fn push(&mut self, jobs: &mut JobTable, job: JobIndex) {
         self.len += 1;
+        if let Some(deadlines) = &mut self.deadlines {
+            deadlines.insert(jobs, job);
+        }
         if self.rules.room.counts_bytes() {
             self.bytes += jobs[job].body.len() as u64;
             if self.has_excess() {
@@ -378,6 +402,9 @@ impl Discipline {
     /// Takes out a job that waits here, whatever its place.
     pub(super) fn remove(&mut self, jobs: &mut JobTable, job: JobIndex) {
         self.len -= 1;
+        if let Some(deadlines) = &mut self.deadlines {
+            deadlines.remove(jobs, job);
+        }
         if self.rules.room.counts_bytes() {
             self.bytes -= jobs[job].body.len() as u64;
             self.arrivals.remove(&job);
@@ -466,6 +493,7 @@ impl Discipline {
             + lanes * LANE_BYTES
             + self.spare_bytes
             + limiter
+            + self.deadlines.as_deref().map_or(0, Deadlines::heap_bytes)
             + self.groups.heap_bytes()
     }
 
@@ -504,6 +532,9 @@ impl Discipline {
         }
         if self.rules.room.counts_bytes() && self.bytes != self.bytes_of_all(jobs) {
             return Err(format!("{} bytes are counted, not {}", self.bytes, self.bytes_of_all(jobs)));
+        }
+        if self.deadlines != self.index_deadlines(jobs) {
+            return Err("the index of deadlines differs from the waiting jobs".into());
         }
         if self.spare_bytes != self.lanes.values().map(|lane| lane.lanes.spare_bytes()).sum::<usize>() {
             return Err("the spare bytes of the lanes are miscounted".into());

@@ -4,6 +4,7 @@
 //! gets the reference and a new record. The driver calls for each piece of this work, since it depends on the disk.
 
 mod collect;
+pub(crate) mod for_filters;
 mod owner;
 pub(crate) mod reads;
 pub(crate) mod segments;
@@ -54,6 +55,7 @@ pub(crate) struct Spiller {
     pub(crate) are_reads_behind: bool,
     /// Dead letters and moved jobs that were sent with spilled bodies, and the jobs that they replace.
     pub(crate) sources: BTreeMap<JobId, JobId>,
+    pub(crate) for_filters: for_filters::FilterBodies,
 }
 
 /// What a piece of work has led to.

@@ -274,6 +274,13 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.option("bcast", broadcast.then_some(""));
             words
         }
+        Request::PauseFor { queue, state, span } => {
+            let mut words = on_queue("PAUSE", queue);
+            words.add(state.word());
+            words.add("FOR");
+            words.add(format!("{}ms", span.0));
+            words
+        }
         Request::QConf(request) => qconf(request),
         Request::Global(Global::Len(queue) | Global::Queue(queue)) => {
             let name = if matches!(request, Request::Global(Global::Len(_))) { "QLEN" } else { "QSTAT" };

@@ -6,9 +6,13 @@ use disque::types::{Extras, Filter};
 pub(super) fn run(data: &[u8]) {
     match Filter::parse(data) {
         Ok(filter) if data.len() < 2000 => {
-            let twice = [data, b" AND ", data].concat();
             assert_eq!(filter.text(), data);
-            assert_eq!(admits(&twice, b"1"), admits(data, b"1"), "repeating a condition changes nothing");
+            let bodies = data.windows(4).filter(|word| word.eq_ignore_ascii_case(b"BODY")).count();
+            // Twice as many must be within the limit.
+            for join in [&b" AND "[..], b" OR "].into_iter().filter(|_| bodies <= 8) {
+                let twice = [data, join, data].concat();
+                assert_eq!(admits(&twice, b"1"), admits(data, b"1"), "repeating a filter changes nothing");
+            }
         }
         Ok(_) => {}
         Err(error) => assert!(error.to_string().len() < 400, "errors are short"),
@@ -45,6 +49,6 @@ fn admits(filter: &[u8], value: &[u8]) -> bool {
 
 pub(super) fn words() -> Vec<Vec<u8>> {
     super::split_words(
-        "a| |\t|\x0b|\x0c|=|!=|<=|>| AND | IN |(|)|,| PREFIX | EXISTS|'|\"|\\|-|.|1234567890123456789",
+        "a| |\t|\x0b|\x0c|=|!=|<=|>| AND | OR |BODY(| IN |(|)|,| PREFIX | EXISTS|'|\"|\\|-|.|1234567890123456789",
     )
 }

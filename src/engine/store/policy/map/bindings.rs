@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::engine::api::policy::binding::Binding;
-use crate::types::{Extras, Filter, Stamp};
+use crate::types::{Extras, Filter, JsonBody, Stamp};
 
 type Queue = Arc<[u8]>;
 
@@ -18,6 +18,8 @@ pub(crate) struct Bindings {
     indexed: BTreeMap<Queue, Binding>,
     by_key: BTreeSet<(u64, Queue)>,
     bytes: usize,
+    /// How many of them have a filter with BODY.
+    body_readers: usize,
     /// How many bindings were made at each time.
     stamps: BTreeMap<Stamp, usize>,
 }
@@ -26,6 +28,7 @@ impl Bindings {
     /// Adds the binding of a queue that has none.
     pub(super) fn insert(&mut self, binding: Binding, stamp: Stamp) {
         self.bytes += Binding::bytes_for(&binding.queue);
+        self.body_readers += usize::from(reads_body(&binding));
         *self.stamps.entry(stamp).or_default() += 1;
         let (queue, keys) = (Queue::from(&*binding.queue), keys_of(&binding));
         self.by_key.extend(keys.iter().map(|key| (*key, queue.clone())));
@@ -38,6 +41,7 @@ impl Bindings {
         for key in keys_of(&binding) {
             self.by_key.remove(&(key, queue.clone()));
         }
+        self.body_readers -= usize::from(reads_body(&binding));
         self.bytes -= Binding::bytes_for(&queue);
         if let Some(count) = self.stamps.remove(&stamp).filter(|count| *count > 1) {
             self.stamps.insert(stamp, count - 1);
@@ -59,9 +63,14 @@ impl Bindings {
         self.general.values().chain(self.indexed.values()).next()
     }
 
-    /// The queues that get a job with these extras, in the order of their names.
-    pub(crate) fn queues_for(&self, extras: &Extras<'_>) -> Vec<&[u8]> {
-        let admits = |binding: &&Binding| binding.filter.as_ref().is_none_or(|filter| filter.admits(extras));
+    pub(crate) fn read_bodies(&self) -> bool {
+        self.body_readers > 0
+    }
+
+    /// The queues that get a job with these extras and this body, in the order of their names.
+    pub(crate) fn queues_for(&self, extras: &Extras<'_>, body: &JsonBody<'_>) -> Vec<&[u8]> {
+        let admits =
+            |binding: &&Binding| binding.filter.as_ref().is_none_or(|filter| filter.admits_job(extras, body));
         let mut queues: Vec<&[u8]> = self.candidates(extras).filter(admits).map(|it| &*it.queue).collect();
         if !self.indexed.is_empty() {
             queues.sort();
@@ -78,6 +87,10 @@ impl Bindings {
         };
         self.general.values().chain(Filter::keys_of_job(extras).flat_map(with_key))
     }
+}
+
+fn reads_body(binding: &Binding) -> bool {
+    binding.filter.as_ref().is_some_and(Filter::reads_body)
 }
 
 fn keys_of(binding: &Binding) -> Vec<u64> {
@@ -112,18 +125,21 @@ mod tests {
         let mut bindings = Bindings::default();
         (0..1000).for_each(|n| bindings.insert(binding(n, &format!("size > 1 AND customer = {n}")), STAMP));
         let job = job(&[("customer", "007.0"), ("size", "2")]);
-        assert_eq!((bindings.candidates(&job).count(), bindings.queues_for(&job)), (1, vec![&b"7"[..]]));
+        assert_eq!(
+            (bindings.candidates(&job).count(), bindings.queues_for(&job, &JsonBody::new(b""))),
+            (1, vec![&b"7"[..]])
+        );
     }
 
     proptest! {
         #[test]
         fn the_index_finds_what_the_filters_admit(
-            filters in prop::collection::vec((0..7usize, VALUE, VALUE, any::<bool>()), 1..30),
+            filters in prop::collection::vec((0..10usize, VALUE, VALUE, any::<bool>()), 1..30),
             (a, b) in (VALUE, VALUE),
         ) {
             let (mut bindings, mut kept, job) = (Bindings::default(), Vec::new(), job(&[("a", &a), ("b", &b)]));
             for (n, (form, v, w, stays)) in filters.into_iter().enumerate() {
-                let forms = ["", "a = V", "a = 'V'", "b IN (V, W)", "a != V AND b = W", "a = V AND b = W", "c = V"];
+                let forms = ["", "a = V", "a = 'V'", "b IN (V, W)", "a != V AND b = W", "a = V AND b = W", "c = V", "a = V OR b = W", "a = V OR b > W", "(a = V OR a = W) AND b != V"];
                 let binding = binding(n, &forms[form].replace('V', &v).replace('W', &w));
                 bindings.insert(binding.clone(), STAMP);
                 if !stays {
@@ -133,7 +149,7 @@ mod tests {
                 }
             }
             kept.sort();
-            prop_assert_eq!(bindings.queues_for(&job), kept);
+            prop_assert_eq!(bindings.queues_for(&job, &JsonBody::new(b"")), kept);
         }
     }
 }

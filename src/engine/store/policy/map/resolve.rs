@@ -62,6 +62,8 @@ pub(crate) enum Source {
     SetFor(Vec<u8>),
     /// PAUSE, without BCAST, for this name.
     PausedHere(Vec<u8>),
+    /// PAUSE with FOR, for this name.
+    PausedUntil(UnixMillis, Vec<u8>),
 }
 
 /// An entry that applies to a name.
@@ -103,8 +105,22 @@ impl PolicyMap {
             resolved.policy.tenants.extend(found.entry.is_tenant().then(|| found.name().into()));
         }
         let policy = &mut resolved.policy;
+        self.apply_timed_pauses(queue, &mut policy.pause);
         policy.says_more = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
         QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
+    }
+
+    /// Adds the timed pauses of a name and of its prefixes to a state. Returns the one that ends last.
+    fn apply_timed_pauses(&self, name: &[u8], state: &mut PauseState) -> Option<Source> {
+        let ends = self.matches(name, false).filter_map(|it| Some((it.entry.apply_timed_pauses(state)?, it)));
+        ends.max_by_key(|(end, _)| *end).map(|(end, found)| Source::PausedUntil(end, found.name()))
+    }
+
+    /// The state of a name once all timed pauses have ended.
+    pub(crate) fn untimed_pause(&self, name: &[u8]) -> PauseState {
+        let mut policy = Policy::DEFAULT;
+        self.matches(name, false).for_each(|found| found.entry.apply(&mut policy));
+        policy.pause
     }
 
     /// The entry of a name has changed: drops the cached policies that depend on it.
@@ -167,6 +183,13 @@ impl PolicyMap {
                 if let (PolicyField::Pause, Some(pause)) = (field, found.entry.pause_here) {
                     *explained = (pause.word().into(), Source::PausedHere(found.name()));
                 }
+            }
+        }
+        if let Some(at) = fields.iter().position(|field| *field == PolicyField::Pause) {
+            let untimed = self.untimed_pause(name);
+            let mut state = untimed;
+            if let Some(source) = self.apply_timed_pauses(name, &mut state).filter(|_| state != untimed) {
+                values[at] = (state.word().into(), source);
             }
         }
         values

@@ -1,0 +1,38 @@
+//! Options that a node of an earlier release would ignore. They are refused while such a node is a member.
+
+use crate::bus::Features;
+use crate::engine::api::policy::PolicyField;
+use crate::engine::api::policy::values::Overflow;
+use crate::engine::api::request::topics::{ReplayJobs, TopicRequest};
+use crate::engine::api::request::{MoveJobs, QConf, Request};
+use crate::engine::store::Store;
+use crate::types::Filter;
+use crate::types::value::Value as _;
+
+/// Whether some member is too old for a request about a whole queue.
+pub(crate) fn is_too_new(store: &Store, request: &Request<'_>) -> bool {
+    let is_new = match request {
+        Request::PauseFor { .. } => true,
+        Request::QConf(QConf::Set { values, .. }) => values.iter().any(|(field, value)| {
+            *field == PolicyField::Overflow && Overflow::parse(&[value]) == Ok(Overflow::DropExpiring)
+        }),
+        _ => filter_of(request).is_some_and(Filter::is_extended),
+    };
+    is_new && store.nodes.has_member_without(Features::QUEUE_CONTROLS)
+}
+
+/// The filter that other nodes will have to read.
+fn filter_of<'a>(request: &'a Request<'_>) -> Option<&'a Filter> {
+    match request {
+        Request::Topic(TopicRequest::Bind { filter, .. }) => filter.as_ref(),
+        Request::QPurge { filter, .. } | Request::Move { what: MoveJobs::Start { filter, .. }, .. } => {
+            filter.as_deref()
+        }
+        Request::ReadKept(read) => read.filter.as_ref(),
+        Request::Replay { what, .. } => match &**what {
+            ReplayJobs::Start { filter, .. } => filter.as_ref(),
+            _ => None,
+        },
+        _ => None,
+    }
+}

@@ -1,0 +1,76 @@
+//! `PAUSE … FOR`: one register for each direction of a name, whose value is the end time.
+//!
+//! A timed pause holds while its register has a value, on top of the `pause` field. So its end never resumes a queue that an
+//! operator has paused. At the end time each node replaces the value by the same tombstone, whose stamp follows from the value's.
+//! That needs no message, and cannot win over a pause that another node has set meanwhile.
+
+use std::collections::BTreeSet;
+
+use super::entry::{Entry, Register};
+use super::{Name, PolicyMap, set_member};
+use crate::engine::api::request::PauseState;
+use crate::types::value::Value as _;
+use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
+
+const INPUT: &[u8] = b"paused-in-until";
+const OUTPUT: &[u8] = b"paused-out-until";
+
+/// End time, name and field of each timed pause.
+pub(super) type PauseEnds = BTreeSet<(UnixMillis, Name, Name)>;
+
+pub(crate) fn is_of_timed_pause(field: &[u8]) -> bool {
+    field == INPUT || field == OUTPUT
+}
+
+/// The fields of these directions.
+pub(crate) fn timed_pause_fields(state: PauseState) -> impl Iterator<Item = &'static [u8]> {
+    state.input.then_some(INPUT).into_iter().chain(state.output.then_some(OUTPUT))
+}
+
+/// A value that cannot be read has ended long ago.
+fn end_of(value: &[u8]) -> UnixMillis {
+    UnixMillis::parse(&[value]).unwrap_or_default()
+}
+
+impl Entry {
+    /// Adds its timed pauses to a state. Returns the end of the last one.
+    pub(super) fn apply_timed_pauses(&self, state: &mut PauseState) -> Option<UnixMillis> {
+        let [input, output] = [INPUT, OUTPUT].map(|field| self.value(field).map(end_of));
+        state.input |= input.is_some();
+        state.output |= output.is_some();
+        input.max(output)
+    }
+}
+
+impl PolicyMap {
+    /// The end of a timed pause of exactly this name.
+    pub(crate) fn pause_end(&self, name: &[u8], field: &[u8]) -> Option<UnixMillis> {
+        self.value(name, field).map(end_of)
+    }
+
+    pub(crate) fn next_pause_end(&self) -> Option<UnixMillis> {
+        self.pause_ends.first().map(|(end, ..)| *end)
+    }
+
+    /// Ends one timed pause whose time is over, and returns its name.
+    pub(crate) fn end_due_pause(&mut self, now: UnixMillis) -> Option<Name> {
+        let (_, name, field) = self.pause_ends.first().filter(|(end, ..)| *end <= now)?.clone();
+        let Stamp { clock, node } = self.register(&name, &field).expect("the index has only registers").stamp;
+        let stamp = Stamp { clock: HybridClock(clock.0.saturating_add(1)), node };
+        let row = PolicyRow { queue: name.clone(), field, value: None, stamp: Some(stamp) };
+        self.set_register(&row, Register { value: None, stamp });
+        self.unsaved.iter_mut().for_each(|rows| rows.push(row.clone()));
+        Some(name)
+    }
+
+    /// A row is about to be set.
+    pub(super) fn index_pause_end(&mut self, row: &PolicyRow) {
+        let ends =
+            [(self.pause_end(&row.queue, &row.field), false), (row.value.as_deref().map(end_of), true)];
+        for (end, is_in) in ends {
+            if let Some(end) = end {
+                set_member(&mut self.pause_ends, (end, row.queue.clone(), row.field.clone()), is_in);
+            }
+        }
+    }
+}

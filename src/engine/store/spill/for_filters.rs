@@ -1,0 +1,167 @@
+//! Bodies for filters with BODY: how many one step parses, and a small cache of spilled ones.
+//!
+//! JSCAN, MOVE and admission cannot wait for the disk, but all of them try again. One that meets a spilled body asks for it and
+//! for those that it will need next, and finds them here later.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::engine::api::effect::Effects;
+use crate::engine::api::spill::{Fetch, Purpose};
+use crate::engine::runtime::handles::JobIndex;
+use crate::engine::store::Store;
+use crate::engine::store::job::Job;
+use crate::types::{Filter, JobId, JsonBody, Millis, PendingBody, ReadFailure, SpilledBody, UnixMillis};
+
+/// A piece of a scan ends with the body that reaches so many bytes.
+pub(crate) const PARSED_AT_ONCE: usize = 256 << 10;
+/// What a body counts beside its bytes.
+const BODY_OVERHEAD: usize = 256;
+/// The same for one fetch, and the limit of the cache.
+const FETCHED_AT_ONCE: usize = 1 << 20;
+const CACHED_BYTES: usize = 4 << 20;
+/// How many jobs may be noted for the next fetch. Whoever finds no room asks again.
+const MOST_WANTED: usize = 4096;
+/// How long the cache outlasts its last fetch, and how long a fetch keeps the next one from starting.
+const LIFETIME: Millis = Millis(60_000);
+
+#[derive(Debug, Default)]
+pub(crate) struct FilterBodies {
+    cached: BTreeMap<JobId, PendingBody>,
+    /// The oldest first.
+    order: VecDeque<JobId>,
+    bytes: usize,
+    wanted: Vec<JobId>,
+    is_fetching: bool,
+    expires_at: Option<UnixMillis>,
+}
+
+impl FilterBodies {
+    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+        if self.wanted.is_empty() || self.is_fetching { self.expires_at } else { Some(UnixMillis(0)) }
+    }
+
+    fn get(&self, job: &JobId, at: SpilledBody) -> Option<&PendingBody> {
+        self.cached.get(job).filter(|read| read.at() == at)
+    }
+}
+
+/// What filters count for a body of this length. They do not look into the longest ones.
+fn cost(len: usize) -> usize {
+    BODY_OVERHEAD + if len <= JsonBody::MAX_LEN { len } else { 0 }
+}
+
+impl Store {
+    /// A job's body as filters see it. `None` until it has been fetched.
+    pub(crate) fn body_for_filters<'a>(&'a self, job: &'a Job) -> Option<Result<JsonBody<'a>, ReadFailure>> {
+        let bytes = match job.body.bytes() {
+            Ok(bytes) => bytes,
+            Err(_) if job.body.len() > JsonBody::MAX_LEN => b"",
+            Err(at) => {
+                let read = self.spiller.for_filters.get(&job.id, at)?;
+                if let Some(failure) = read.failure() {
+                    return Some(Err(failure));
+                }
+                read.bytes()?
+            }
+        };
+        Some(Ok(JsonBody::new(bytes)))
+    }
+
+    /// Whether a job within [`Store::filterable_slots`] passes. One whose body cannot be read does not.
+    pub(crate) fn passes(&self, job: &Job, filter: &Filter) -> bool {
+        let extras = self.jobs.extras(job);
+        if !filter.reads_body() {
+            return filter.admits(extras);
+        }
+        matches!(self.body_for_filters(job), Some(Ok(body)) if filter.admits_job(extras, &body))
+    }
+
+    /// How far a scan from `cursor` can apply a filter with BODY in this step: the slot before which it must stop, if any.
+    ///
+    /// Asks for the bodies that are missing there.
+    pub(crate) fn filterable_slots(
+        &mut self,
+        (cursor, slots): (u64, usize),
+        filter: &Filter,
+        is_candidate: impl Fn(&Job) -> bool,
+    ) -> Option<u64> {
+        let (mut end, mut missing, mut bytes) = (None, Vec::new(), 0);
+        self.jobs.scan(cursor, slots, |index, job| {
+            // The attributes alone may rule a job out.
+            if !is_candidate(job) || !filter.admits_job(self.jobs.extras(job), &JsonBody::unknown()) {
+                return true;
+            }
+            if end.is_none() && bytes >= PARSED_AT_ONCE {
+                end = Some(u64::from(index.0));
+                return false;
+            }
+            if self.body_for_filters(job).is_none() {
+                end.get_or_insert(u64::from(index.0));
+                missing.push(index);
+            }
+            bytes += cost(job.body.len());
+            end.is_none() || bytes < FETCHED_AT_ONCE
+        });
+        self.want_bodies(missing);
+        end
+    }
+
+    /// Asks for the body of a job that is to enter a topic, and for those of the next jobs of its queue.
+    pub(crate) fn want_bodies_from(&mut self, job: JobIndex) {
+        let queue = self.queues.queue(self.jobs[job].queue);
+        let next = queue.into_iter().flat_map(|queue| queue.iter(&self.jobs)).take(MOST_WANTED / 4);
+        let wanted = [job].into_iter().chain(next).collect();
+        self.want_bodies(wanted);
+    }
+
+    fn want_bodies(&mut self, jobs: Vec<JobIndex>) {
+        let bodies = &mut self.spiller.for_filters;
+        if !bodies.is_fetching && !jobs.is_empty() {
+            let room = MOST_WANTED - bodies.wanted.len();
+            bodies.wanted.extend(jobs.into_iter().take(room).map(|job| self.jobs[job].id));
+            self.rt.work_by(self.rt.now);
+        }
+    }
+
+    pub(in crate::engine::store) fn fetch_bodies_for_filters(&mut self, out: &mut Effects) {
+        let bodies = &mut self.spiller.for_filters;
+        let wanted = std::mem::take(&mut bodies.wanted);
+        if bodies.expires_at.is_some_and(|at| at <= self.rt.now) {
+            *bodies = FilterBodies::default();
+        }
+        let (mut reads, mut bytes) = (BTreeMap::new(), 0);
+        for job in wanted.iter().filter_map(|id| self.jobs.find(id)).map(|index| &self.jobs[index]) {
+            if let Some(at) = job.body.spilled().filter(|_| job.body.len() <= JsonBody::MAX_LEN)
+                && bytes < FETCHED_AT_ONCE
+                && bodies.get(&job.id, at).is_none()
+                && reads.insert((at, job.id), PendingBody::whole(job.id, at)).is_none()
+            {
+                bytes += cost(job.body.len());
+            }
+        }
+        if !reads.is_empty() {
+            (bodies.is_fetching, bodies.expires_at) = (true, Some(self.rt.now + LIFETIME));
+            out.fetch(Fetch { bodies: reads.into_values().collect(), purpose: Purpose::Filters });
+        }
+    }
+
+    /// The reads of a fetch are complete.
+    pub(crate) fn bodies_for_filters_came(&mut self, reads: Vec<PendingBody>) {
+        let bodies = &mut self.spiller.for_filters;
+        (bodies.is_fetching, bodies.expires_at) = (false, Some(self.rt.now + LIFETIME));
+        self.rt.work_by(self.rt.now + LIFETIME);
+        for read in reads.into_iter().filter(PendingBody::is_complete) {
+            bodies.bytes += cost(read.wanted());
+            let job = read.job();
+            match bodies.cached.insert(job, read) {
+                Some(old) => bodies.bytes -= cost(old.wanted()),
+                None => bodies.order.push_back(job),
+            }
+        }
+        while bodies.bytes > CACHED_BYTES
+            && let Some(old) = bodies.order.pop_front().and_then(|job| bodies.cached.remove(&job))
+        {
+            bodies.bytes -= cost(old.wanted());
+        }
+    }
+}
