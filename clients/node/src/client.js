@@ -404,6 +404,11 @@ class Disque {
     return this.#administer('QCONF', 'DEL', queue, ...names.map(policyField));
   }
 
+  async pauseFor(queue, ms, options) {
+    const { direction = 'out' } = checked(options, ['direction']);
+    await this.#administer('PAUSE', queue, direction, 'BCAST', 'FOR', duration(ms));
+  }
+
   async bind(topic, queue, options) {
     const { where } = checked(options, ['where']);
     await this.#administer('QBIND', topic, queue, ...(where ? ['WHERE', where] : []));

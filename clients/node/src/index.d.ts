@@ -129,7 +129,7 @@ export interface Policy {
   fair?: boolean;
   maxLength?: number;
   maxBytes?: number | string;
-  overflow?: 'reject' | 'drop-oldest' | 'drop-newest' | 'dead';
+  overflow?: 'reject' | 'drop-oldest' | 'drop-newest' | 'drop-expiring' | 'dead';
   idleDelete?: number | string;
   tenantMaxJobs?: number;
   tenantMaxBytes?: number | string;
@@ -304,7 +304,9 @@ export class Disque {
   policy(queue: string): Promise<Record<keyof Policy, string>>;
   /** Resets these fields, or all if none is named. Resolves to how many were set. */
   deletePolicy(queue: string, ...fields: (keyof Policy)[]): Promise<number>;
-  /** QBIND: `queue` gets each job that is added to `topic` and whose attributes match `where`. */
+  /** PAUSE … FOR: stops deliveries on all nodes for so many milliseconds. A pause that ends later stays. */
+  pauseFor(queue: string, ms: number, options?: { direction?: 'in' | 'out' | 'all' }): Promise<void>;
+  /** QBIND: `queue` gets each job that is added to `topic` and that matches `where`. */
   bind(topic: string, queue: string, options?: { where?: string }): Promise<void>;
   /** Resolves to whether the binding existed. */
   unbind(topic: string, queue: string): Promise<boolean>;

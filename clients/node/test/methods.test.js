@@ -59,6 +59,22 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     await assert.rejects(disque.setPolicy('q', { misspelt: 1 }), library.Refused);
   });
 
+  test('timed pause', async (t) => {
+    const { disque } = await single(t);
+    await disque.pauseFor('q', 3_600_000);
+    assert.equal((await disque.policy('q')).pause, 'out');
+    await disque.pauseFor('q', 3_600_000, { direction: 'in' });
+    await assert.rejects(disque.add('q', 'x'), { code: 'PAUSED' });
+  });
+
+  test('overflow by deadline behind a body filter', async (t) => {
+    const { disque } = await single(t);
+    await disque.setPolicy('q', { maxLength: 1, overflow: 'drop-expiring' });
+    await disque.bind('t', 'q', { where: 'BODY(n) = 1 OR BODY(n) = 2' });
+    for (const [n, ttl] of [[1, 900_000], [2, 300_000], [3, 9_000_000]]) await disque.add('t', `{"n":${n}}`, { ttl });
+    assert.deepEqual(await texts(disque, 'q'), ['{"n":1}']);
+  });
+
   test('topics', async (t) => {
     const { disque } = await single(t);
     await disque.bind('orders', 'all');

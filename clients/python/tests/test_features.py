@@ -74,6 +74,20 @@ class Blocking(ServerTest):
         self.assertRaises(disque.Refused, self.disque.set_policy, "q", colour="red")
         self.assertLessEqual(disque.Policy.__annotations__.keys(), policy.keys())
 
+    def test_timed_pause(self):
+        self.disque.pause_for("q", 3600, direction="in")
+        self.assertRaises(disque.QueuePaused, self.disque.add, "q", "x")
+        self.disque.add("other", "x")
+        self.disque.pause_for("other", 0.05)
+        self.assertEqual(self.disque.fetch("other", timeout=PATIENCE)[0].body, b"x")
+
+    def test_overflow_by_deadline_behind_a_body_filter(self):
+        self.disque.set_policy("q", max_length=1, overflow="drop-expiring")
+        self.disque.bind("t", "q", where="BODY(n) = 1 OR BODY(n) = 2")
+        for n, ttl in [(1, 900), (2, 300), (3, 9000)]:
+            self.disque.add("t", f'{{"n": {n}}}', ttl=ttl)
+        self.assertEqual([job.body for job in self.disque.fetch("q", count=9)], [b'{"n": 1}'])
+
     def test_topics(self):
         self.disque.bind("orders", "all")
         self.disque.bind("orders", "large", where="total > 100")

@@ -12,7 +12,7 @@ from ._core import AddOptions, Core, Duration, add_timeout, duration, millisecon
 from ._nodes import Address
 from ._protocol import Call, Word, to_fields, to_text
 from .errors import CommitUnconfirmed, DisqueError, Loading, ReplyLost, Unreachable
-from .records import Binding, DeadLetter, Missed, Schedule
+from .records import Binding, DeadLetter, Missed, PauseDirection, Schedule
 
 log = logging.getLogger("disque")
 
@@ -134,6 +134,10 @@ def policy(core: Core, queue: str) -> Call[dict[str, str]]:
 def delete_policy(core: Core, queue: str, fields: Sequence[str]) -> Call[int]:
     names = [name.replace("_", "-") for name in fields]
     return int((yield from core.command(["QCONF", "DEL", queue, *names], repeatable=True)))
+
+
+def pause_for(core: Core, queue: str, span: Duration, direction: PauseDirection) -> Call[None]:
+    yield from core.command(["PAUSE", queue, direction, "BCAST", "FOR", duration(span)], repeatable=True)
 
 
 def bind(core: Core, topic: str, queue: str, where: str | None) -> Call[None]:

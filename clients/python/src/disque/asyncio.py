@@ -22,7 +22,7 @@ from ._results import Then
 from ._supervisor import StopRequests, supervise
 from ._work import POLL, Functions, GiveUp, Snooze, TryAgain, log
 from .jobs import End, Job
-from .records import Binding, DeadLetter, Missed, Policy, Schedule
+from .records import Binding, DeadLetter, Missed, PauseDirection, Policy, Schedule
 
 __all__ = ["Disque", "GiveUp", "Job", "Snooze", "TryAgain", "Worker"]
 
@@ -213,8 +213,12 @@ class Disque:
         """QCONF DEL: resets these fields, or all if none is named. Returns how many were set."""
         return await self._run(_features.delete_policy(self._core, queue, fields))
 
+    async def pause_for(self, queue: str, duration: Duration, *, direction: PauseDirection = "out") -> None:
+        """PAUSE … FOR: stops deliveries on all nodes for so long. A pause that ends later stays."""
+        await self._run(_features.pause_for(self._core, queue, duration, direction))
+
     async def bind(self, topic: str, queue: str, *, where: str | None = None) -> None:
-        """QBIND: `queue` gets each job that is added to `topic` and whose attributes match `where`."""
+        """QBIND: `queue` gets each job that is added to `topic` and that matches `where`."""
         await self._run(_features.bind(self._core, topic, queue, where))
 
     async def unbind(self, topic: str, queue: str) -> bool:

@@ -14,7 +14,7 @@ from ._protocol import Word, to_text
 from ._results import Then
 from ._wire import BlockingWire
 from .jobs import End, Job
-from .records import Binding, DeadLetter, Missed, Policy, Schedule
+from .records import Binding, DeadLetter, Missed, PauseDirection, Policy, Schedule
 
 if TYPE_CHECKING:
     # In `typing` since Python 3.11.
@@ -225,8 +225,12 @@ class Disque:
         """QCONF DEL: resets these fields, or all if none is named. Returns how many were set."""
         return self._run(_features.delete_policy(self._core, queue, fields))
 
+    def pause_for(self, queue: str, duration: Duration, *, direction: PauseDirection = "out") -> None:
+        """PAUSE … FOR: stops deliveries on all nodes for so long. A pause that ends later stays."""
+        self._run(_features.pause_for(self._core, queue, duration, direction))
+
     def bind(self, topic: str, queue: str, *, where: str | None = None) -> None:
-        """QBIND: `queue` gets each job that is added to `topic` and whose attributes match `where`."""
+        """QBIND: `queue` gets each job that is added to `topic` and that matches `where`."""
         self._run(_features.bind(self._core, topic, queue, where))
 
     def unbind(self, topic: str, queue: str) -> bool:

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Literal, TypedDict
 
 Missed = Literal["skip", "one", "all"]
+PauseDirection = Literal["in", "out", "all"]
 
 
 @dataclass(frozen=True)
@@ -74,7 +75,7 @@ class Policy(TypedDict, total=False):
     fair: bool
     max_length: int
     max_bytes: int | str
-    overflow: Literal["reject", "drop-oldest", "drop-newest", "dead"]
+    overflow: Literal["reject", "drop-oldest", "drop-newest", "drop-expiring", "dead"]
     idle_delete: float | str
     tenant_max_jobs: int
     tenant_max_bytes: int | str
