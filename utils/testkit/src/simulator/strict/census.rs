@@ -116,7 +116,9 @@ fn describe(image: &JobImage<'_>) -> Job {
         id: text(&image.id.text()),
         queue: text(&image.queue),
         body: text(image.body.bytes()),
-        attributes: pairs(ATTRIBUTES).collect(),
+        attributes: pairs(ATTRIBUTES)
+            .chain(super::model::filters::body_field(&text(image.body.bytes())))
+            .collect(),
         group: image.extras.get(GROUP).map(text),
         priority: image.extras.integer(PRIORITY).unwrap_or(0),
         dead_from: pairs(DEAD_LETTER).find(|(name, _)| name == "from").map(|(_, queue)| queue),

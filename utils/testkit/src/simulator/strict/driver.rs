@@ -220,6 +220,7 @@ impl Driver {
                 self.bodies += 1;
                 format!("j{:03}", self.bodies)
             }
+            ("$json", _) => format!("[\"{}\"]", self.substitute("$body", task)),
             _ => match word.strip_prefix("$now").and_then(|offset| offset.parse().ok()) {
                 Some(offset) => {
                     ((WALL_AT_START + self.cluster.now()) / MS).saturating_add_signed(offset).to_string()

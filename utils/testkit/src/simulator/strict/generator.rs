@@ -330,7 +330,7 @@ impl Generator {
         self.choose_queues();
         let mut session = Session::once(self.draw(role).expect("the role has a command"));
         let words: Vec<&str> = session.command.words().collect();
-        if words[0] == "PAUSE" && words[2] != "state" {
+        if words[0] == "PAUSE" && words[2] != "state" && !words.contains(&"FOR") {
             let resume = format!("PAUSE {} none {}", words[1], words.get(3).unwrap_or(&""));
             let after_ms = self.chance.spread(500, 10_000);
             session.follow_ups.push(FollowUp {

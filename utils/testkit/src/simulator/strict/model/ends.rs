@@ -56,8 +56,12 @@ impl<'a> Model<'a> {
     fn report_loss(&self, job: &Tracked<'a>, end: Option<&str>) {
         let (family, id, queue) = (self.family(job), &job.id, &job.queue);
         let routes = self.policies.routes(queue, &job.attributes, job.admitted(), job.born());
-        let may_be_dropped =
-            self.may_overflow(queue, job.born(), job.gone(), &["drop-oldest", "drop-newest", "dead"]);
+        let may_be_dropped = self.may_overflow(
+            queue,
+            job.born(),
+            job.gone(),
+            &["drop-oldest", "drop-newest", "drop-expiring", "dead"],
+        );
         // A dead letter without a cause has been reported as such.
         let is_letter =
             |next: &Tracked<'_>| next.origins.is_empty() && next.dead_from.as_ref() == Some(queue);
@@ -205,7 +209,8 @@ impl<'a> Model<'a> {
             || (is_letter
                 && self.has_own_limit(queue, from, to)
                 && self.may_overflow(queue, from, to, &["dead"]))
-            || (limits_apply && self.may_overflow(queue, from, to, &["drop-oldest", "drop-newest"]))
+            || (limits_apply
+                && self.may_overflow(queue, from, to, &["drop-oldest", "drop-newest", "drop-expiring"]))
             || (limits_apply
                 && self.may_overflow(queue, from, to, &["dead"])
                 && self
@@ -344,9 +349,9 @@ impl<'a> Model<'a> {
         let (queue, born) = (job.queue.as_str(), job.born());
         let is_dead_letter = job.dead_from.is_some() || queue.ends_with(".dead");
         let actions: &[&str] = if is_dead_letter {
-            &["drop-oldest", "drop-newest", "dead"]
+            &["drop-oldest", "drop-newest", "drop-expiring", "dead"]
         } else {
-            &["drop-oldest", "drop-newest"]
+            &["drop-oldest", "drop-newest", "drop-expiring"]
         };
         if !self.may_overflow(queue, born, at, actions)
             || (queue.ends_with(".dead") && !self.has_own_limit(queue, born, at))

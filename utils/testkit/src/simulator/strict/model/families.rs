@@ -41,7 +41,11 @@ impl<'a> Family<'a> {
     ) -> Family<'a> {
         let attribute =
             options.iter().position(|word| word == "ATTR").and_then(|at| options.get(at + 1..at + 3));
-        let attributes = attribute.map(|pair| (pair[0].clone(), pair[1].clone())).into_iter().collect();
+        let attributes = attribute
+            .map(|pair| (pair[0].clone(), pair[1].clone()))
+            .into_iter()
+            .chain(super::filters::body_field(body))
+            .collect();
         let (calls, jobs) = Default::default();
         let (sent, finished) = (call.sent, call.finished);
         let mut family = Family {

@@ -9,12 +9,14 @@ mod admission;
 mod deliveries;
 mod ends;
 mod families;
+pub(super) mod filters;
 mod flow;
 mod origins;
 mod policy;
 mod progress;
 mod replicas;
 mod tasks;
+mod timed_pauses;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,6 +25,7 @@ use super::disruption::Timeline;
 use super::history::{Call, History, Job, duration, is_id};
 use super::{MS, Violation};
 use families::{Family, Source};
+use filters::passes;
 use origins::Entry;
 use policy::Policies;
 
@@ -205,17 +208,4 @@ fn matches(name: &str, queue: &str) -> bool {
 fn names(name: &str, queue: &str) -> bool {
     let base = queue.strip_suffix(".dead").or(queue.strip_suffix(".check"));
     matches(name, queue) && base.is_none_or(|base| name.len() > base.len() + 2)
-}
-
-/// Whether attributes pass one of the generator's filters.
-fn passes(filter: Option<&str>, attributes: &[(String, String)]) -> bool {
-    let words: Vec<&str> = filter.unwrap_or_default().split_whitespace().collect();
-    let value = |name: &str| attributes.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
-    match words[..] {
-        [] => true,
-        [name, "=", wanted] => value(name) == Some(wanted),
-        [name, "!=", unwanted] => value(name) != Some(unwanted),
-        [name, "EXISTS"] => value(name).is_some(),
-        _ => panic!("the model does not know the filter {filter:?}"),
-    }
 }

@@ -134,7 +134,12 @@ impl<'a> Model<'a> {
     fn add_unseen(&self, index: usize, entries: &mut Vec<Entry>, first: usize) {
         for Entry { queue, from, to, .. } in entries.clone().into_iter().skip(first) {
             let may_be_unseen = self.policies.routes(&queue, &[], from, to).may_be_topic
-                || self.may_overflow(&queue, from, to, &["drop-oldest", "drop-newest", "dead"]);
+                || self.may_overflow(
+                    &queue,
+                    from,
+                    to,
+                    &["drop-oldest", "drop-newest", "drop-expiring", "dead"],
+                );
             for call in self.replays(index, &queue, from).into_iter().filter(|_| may_be_unseen) {
                 let queue = call.option("INTO").unwrap_or(call.word(1)).to_owned();
                 entries.push(Entry {

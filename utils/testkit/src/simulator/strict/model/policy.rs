@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::super::history::{Call, History, duration};
 use super::matches;
+use super::timed_pauses::{TimedPauses, is_timed};
 
 /// QCONF SET and DEL, PAUSE, QBIND or QUNBIND, for one field.
 #[derive(Debug)]
@@ -22,6 +23,7 @@ struct Change<'a> {
 #[derive(Debug)]
 pub struct Policies<'a> {
     changes: Vec<Change<'a>>,
+    timed_pauses: TimedPauses<'a>,
 }
 
 /// Possible values of a field. `None` is the default.
@@ -95,7 +97,7 @@ impl<'a> Policies<'a> {
                 ("QCONF", "DEL") => {
                     call.words[3..].iter().for_each(|field| push(call.word(2), field, None, true))
                 }
-                ("PAUSE", queue) if !call.has("state") => {
+                ("PAUSE", queue) if !call.has("state") && !is_timed(call) => {
                     push(queue, "pause", Some(call.word(2)), call.has("bcast"));
                     // It removes the value if no wildcard pauses the queue.
                     if call.has("none") {
@@ -109,7 +111,7 @@ impl<'a> Policies<'a> {
                 _ => {}
             }
         }
-        Policies { changes }
+        Policies { changes, timed_pauses: TimedPauses::of(history) }
     }
 
     /// The values set under exactly this name.
@@ -150,6 +152,14 @@ impl<'a> Policies<'a> {
     }
 
     pub fn values(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {
+        let values = self.values_of_field(queue, field, from, to);
+        match field {
+            "pause" => self.timed_pauses.add_to(values, queue, (from, to), self.may_be_idle(queue, to)),
+            _ => values,
+        }
+    }
+
+    fn values_of_field(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {
         let mut values = Vec::new();
         for name in self.names_for(queue) {
             let own = self.own(name, field, from, to);

@@ -1,0 +1,86 @@
+//! `PAUSE … FOR`: which pauses may hold, and which must, on top of the `pause` field.
+
+use super::super::history::{Call, History, duration};
+use super::policy::Values;
+use super::{SKEW, matches};
+
+#[derive(Debug)]
+struct TimedPause<'a> {
+    name: &'a str,
+    state: &'a str,
+    may: (u64, u64),
+    /// Empty if it may have been lost.
+    must: (u64, u64),
+}
+
+#[derive(Debug)]
+pub struct TimedPauses<'a>(Vec<TimedPause<'a>>);
+
+impl<'a> TimedPauses<'a> {
+    pub fn of(history: &'a History) -> TimedPauses<'a> {
+        let calls = || history.calls.iter().filter(|call| call.may_have_run());
+        let settled = |call: &Call| history.timeline.settled(call.sent);
+        let pauses = calls().filter(|call| is_timed(call)).map(|call| {
+            let (name, span) = (call.word(1), duration(call.option("FOR").expect("it is timed")));
+            // A shorter pause wins only if its node has not heard of this one yet.
+            let may_end_it = |other: &&Call| {
+                let is_rival = is_timed(other) && other.word(1) == name && other.sent <= settled(call);
+                !std::ptr::eq(*other, call)
+                    && settled(other) >= call.sent
+                    && (is_rival || resumes(other, name))
+            };
+            let ends = calls().filter(may_end_it).map(|other| other.sent);
+            let end = ends.fold((call.sent + span).saturating_sub(SKEW), u64::min);
+            let is_certain =
+                call.succeeded() && !history.timeline.may_forget(1 << call.node, call.sent, settled(call));
+            let ran = call.result.as_ref().map_or(call.finished, |(at, _)| *at);
+            let may = (call.sent, ran.saturating_add(span + SKEW));
+            TimedPause {
+                name,
+                state: call.word(2),
+                may,
+                must: (settled(call), if is_certain { end } else { 0 }),
+            }
+        });
+        TimedPauses(pauses.collect())
+    }
+
+    /// The states of a queue during some time, given those of its `pause` field. `may_be_idle`: its policy may have been removed.
+    pub fn add_to(
+        &self,
+        mut values: Values<'a>,
+        queue: &str,
+        (from, to): (u64, u64),
+        may_be_idle: bool,
+    ) -> Values<'a> {
+        let applies =
+            |pause: &&TimedPause<'a>| matches(pause.name, queue) && pause.may.0 <= to && from <= pause.may.1;
+        for pause in self.0.iter().filter(applies) {
+            let paused: Vec<_> = values.0.iter().map(|value| Some(union(*value, pause.state))).collect();
+            if pause.must.0 <= from && to < pause.must.1 && !may_be_idle {
+                values.0.clear();
+            }
+            values.0.extend(paused);
+            values.0.sort();
+            values.0.dedup();
+        }
+        values
+    }
+}
+
+pub fn is_timed(call: &Call) -> bool {
+    call.name() == "PAUSE" && call.has("FOR")
+}
+
+fn resumes(call: &Call, name: &str) -> bool {
+    match (call.name(), call.word(1)) {
+        ("PAUSE", queue) => queue == name && call.has("none"),
+        ("QCONF", "SET") => call.word(2) == name && call.option("pause") == Some("none"),
+        ("QCONF", "DEL") => call.word(2) == name && (call.words.len() == 3 || call.has("pause")),
+        _ => false,
+    }
+}
+
+fn union<'a>(field: Option<&str>, timed: &'a str) -> &'a str {
+    if field.is_none_or(|field| field == "none" || field == timed) { timed } else { "all" }
+}
