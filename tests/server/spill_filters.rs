@@ -30,6 +30,10 @@ fn a_scan_and_a_move_into_a_topic_find_spilled_bodies() {
 
     client.run("QBIND t ones WHERE BODY(0)=1");
     client.run("MOVE q t WHERE BODY(0)>0");
-    wait_until("the move ends", || text(&client.run("MOVE q STATE")).contains("ended"));
+    let ended = Value::Array(vec![Value::bulk("state"), Value::bulk("ended")]);
+    wait_until(
+        "the move ends",
+        || matches!(client.run("MOVE q STATE"), Value::Array(rows) if rows[0] == ended),
+    );
     assert_eq!(["q", "ones"].map(|queue| client.run(&format!("QLEN {queue}"))), [100, 100].map(Value::Int));
 }
