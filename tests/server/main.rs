@@ -73,6 +73,7 @@ mod secret;
 mod spill;
 mod spill_faults;
 mod spill_files;
+mod spill_filters;
 mod startup;
 mod stored_files;
 mod tenant_guides;

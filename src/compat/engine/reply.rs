@@ -154,6 +154,8 @@ released_enum! {
         CoreRefusal::ReplyTooLarge | CoreRefusal::RecordsTooLarge | CoreRefusal::FanOutTooLarge => Refusal::OutOfMemory,
         CoreRefusal::TenantOverheadFull => Refusal::TenantFull,
         CoreRefusal::IsReplaying => Refusal::TooManyReplays,
+        CoreRefusal::MemberTooOld => Refusal::NotEnoughNodes,
+        CoreRefusal::BodyBeingRead => Refusal::QueueFull,
         CoreRefusal::OwnerUnanswered => Refusal::Stale,
         CoreRefusal::RetainedUnanswered(_) | CoreRefusal::Partial { .. } | CoreRefusal::PermitInTransaction => Refusal::NotEnoughNodes,
     }

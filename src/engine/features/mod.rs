@@ -20,6 +20,7 @@ pub(crate) mod schedules;
 mod task_limit;
 pub(crate) mod timers;
 pub(crate) mod topics;
+pub(crate) mod versions;
 pub(crate) mod waitjob;
 pub(crate) mod worker;
 
