@@ -64,7 +64,7 @@ pub(super) const SHOW: CommandSpec = CommandSpec {
     group: Group::Jobs,
     summary: "Returns this node's state of a job, or null.",
     args: &[ID],
-    options: &[WITH_WORKER, KEY_FORM],
+    options: &[WITH_WORKER, WITH_HISTORY, KEY_FORM],
     runs: Runs::InEngine(parse_show),
     ..CommandSpec::BASE
 };
@@ -97,6 +97,11 @@ const WITH_WORKER: ArgDoc = ArgDoc {
     ..ArgDoc::required("worker", ArgType::Flag, "include the worker that has the job").optional()
 };
 
+const WITH_HISTORY: ArgDoc = ArgDoc {
+    token: Some("HISTORY"),
+    ..ArgDoc::required("history", ArgType::Flag, "include the first and the last four failed attempts").optional()
+};
+
 /// How a job is named by its key, instead of its ID.
 pub(super) const KEY_FORM: ArgDoc = ArgDoc {
     name: "queue key",
@@ -123,11 +128,12 @@ fn parse_show(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         let (queue, key) = queue_and_key(args);
         return Ok(Request::Key(KeyRequest::Show { queue, key }));
     }
-    let worker = args.len() == 3 && args.at(2).eq_ignore_ascii_case(b"WORKER");
-    if args.len() != 2 && !worker {
+    let has = |option: &[u8]| args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option));
+    let (worker, history) = (has(b"WORKER"), has(b"HISTORY"));
+    if args.len() != 2 + usize::from(worker) + usize::from(history) {
         return Err(CommandError::WrongArity("show"));
     }
-    Ok(Request::Show { id: arguments::job_id(args.at(1))?, worker })
+    Ok(Request::Show { id: arguments::job_id(args.at(1))?, worker, history })
 }
 
 /// The options of ADDJOB with their defaults.
@@ -559,10 +565,10 @@ mod tests {
     #[test]
     fn commands_on_single_jobs_check_the_shape_of_ids_first() {
         for (line, expected) in [
-            (format!("SHOW {ID}"), format!("Show {{ id: Some({ID}), worker: false }}")),
-            (format!("SHOW {ID} worker"), format!("Show {{ id: Some({ID}), worker: true }}")),
+            (format!("SHOW {ID}"), format!("Show {{ id: Some({ID}), worker: false, history: false }}")),
+            (format!("SHOW {ID} worker"), format!("Show {{ id: Some({ID}), worker: true, history: false }}")),
             (format!("SHOW {ID} x"), "-ERR wrong number of arguments for 'show' command".to_owned()),
-            (format!("SHOW {UNKNOWABLE_ID}"), "Show { id: None, worker: false }".to_owned()),
+            (format!("SHOW {UNKNOWABLE_ID}"), "Show { id: None, worker: false, history: false }".to_owned()),
             (format!("SHOW {BAD_ID}"), "-BADID Invalid Job ID format.".to_owned()),
             ("SHOW ''".to_owned(), "-BADID Invalid Job ID format.".to_owned()),
             ("SHOW a b".to_owned(), "-ERR wrong number of arguments for 'show' command".to_owned()),

@@ -241,6 +241,9 @@ pub(crate) const PROGRESS: Tag = Tag(55);
 pub(crate) const MAX_PROGRESS: usize = 1024;
 /// How often a worker got the job: eight bytes. Counted from the first failure under a delivery limit.
 pub(crate) const DELIVERIES: Tag = Tag(47);
+/// The job's first and latest failures, as `attempts.rs` encodes them. SHOW has them only on request.
+#[cfg(feature = "server")]
+pub(crate) const HISTORY: Tag = Tag(58);
 /// The longest name of a queue that a trace notes.
 pub const MAX_ENDED_IN: usize = 4096;
 /// In an outcome: the time of a purge that does not remove it, eight bytes. No field of SHOW.

@@ -1,6 +1,8 @@
 //! Leaf vocabulary: the words that every room shares. No behaviour beyond parsing, printing and comparing.
 
 mod args;
+#[cfg(feature = "server")]
+pub(crate) mod attempts;
 mod backoff;
 mod body;
 mod counted;

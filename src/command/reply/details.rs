@@ -5,7 +5,8 @@
 use crate::engine::internal::Effects;
 use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
 use crate::resp::{Output, Protocol, Value, write};
-use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, Pairs};
+use crate::types::attempts::{self, FailedAttempt};
+use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, HISTORY, Pairs};
 use crate::types::{Body, Millis, NodeId, QueueFigures, UnixMillis};
 
 /// SHOW: 15 pairs, then those extras that the job has. The body is not copied if it is long.
@@ -55,8 +56,12 @@ fn job_with(
     out: &mut Output,
 ) {
     let fields = job_fields(job);
+    let history = job.extras.get(HISTORY).map(|history| {
+        ("history", Value::Array(attempts::entries(history).map(failed_attempt).collect()))
+    });
+    let more = more.iter().chain(&history);
     let bytes = out.bytes_mut();
-    write::array(bytes, 2 * (fields.len() + 1 + job.extras.known().count() + more.len()));
+    write::array(bytes, 2 * (fields.len() + 1 + job.extras.known().count() + more.clone().count()));
     for (name, value) in fields {
         write::bulk(bytes, name.as_bytes());
         value.encode(protocol, bytes);
@@ -78,6 +83,15 @@ fn job_with(
         write::bulk(out.bytes_mut(), name.as_bytes());
         value.encode(protocol, out.bytes_mut());
     }
+}
+
+fn failed_attempt(failure: FailedAttempt<'_>) -> Value {
+    fields([
+        ("attempt", count(failure.attempt)),
+        ("failed-at", count(failure.at.0)),
+        ("cause", bulk(failure.cause.word().as_bytes())),
+        ("reason", if failure.reason.is_empty() { Value::NullBulk } else { bulk(failure.reason) }),
+    ])
 }
 
 /// The rows of the extras that workers get with a job if they ask.

@@ -100,7 +100,7 @@ released_enum! {
         /// WORKING: a worker needs more time. `None` is a well-shaped ID that no job can have.
         Working { id: Option<JobId>, lease: Option<Millis>; progress: None },
         /// SHOW: everything about one job. `None` is a well-shaped ID that no job can have.
-        Show { id: Option<JobId>, worker: bool },
+        Show { id: Option<JobId>, worker: bool; history: false },
         /// QLEN: how many jobs are queued here.
         QLen { queue: &'a [u8] },
         /// QPEEK: jobs at either end of a queue, not taken.

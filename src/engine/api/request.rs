@@ -87,6 +87,8 @@ pub enum Request<'a> {
         id: Option<JobId>,
         /// Whether to tell which worker has it.
         worker: bool,
+        /// Whether to list its failed attempts.
+        history: bool,
     },
     /// QLEN: how many jobs are queued here.
     QLen {

@@ -15,6 +15,7 @@ use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::phase::Phase;
+use crate::types::attempts::FailureCause;
 use crate::types::extras::{BACKOFF, MAX_DELIVERIES};
 use crate::types::value::Value as _;
 use crate::types::{EndReason, ExpBackoff, Millis};
@@ -52,6 +53,7 @@ pub(crate) fn give_back(
     if attempt == Attempt::Uncounted && !failure.dead && !store.jobs[index].is_at_most_once() {
         return postpone(store, replicator, index, failure.delay.unwrap_or(Millis(0)), out);
     }
+    store.record_attempt(index, FailureCause::Nack, failure.reason.unwrap_or_default());
     let name = store.jobs[index].queue;
     // The name must outlive this job, which may be the last one that refers to it.
     store.queues.retain(name);
@@ -97,6 +99,7 @@ pub(super) fn lease_ran_out(
     out: &mut Effects,
 ) {
     store.queues.open(store.jobs[index].queue, store.rt.now).count_time_out();
+    store.record_attempt(index, FailureCause::Timeout, b"");
     try_again_later(store, replicator, index, Cause::Timer, None, out);
 }
 

@@ -346,8 +346,10 @@ impl Engine {
     /// Requests that only read this node.
     fn query(&self, request: Request<'_>, out: &mut Effects) -> Reply {
         match request {
-            Request::Show { id, worker: false } => self.store.show(id),
-            Request::Show { id, worker: true } => inspect::show_with_worker(&self.store, id),
+            Request::Show { id, worker, history } => {
+                let shown = if history { inspect::show_with_history(&self.store, id) } else { self.store.show(id) };
+                if worker { inspect::with_worker(shown) } else { shown }
+            }
             Request::QLen { queue } => inspect::queue_len(&self.store, queue),
             Request::QPeek { queue, count } => inspect::peek(&self.store, queue, count, out),
             Request::QStat { queue } => inspect::queue_stat(&self.store, queue),

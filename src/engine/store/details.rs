@@ -9,7 +9,7 @@ use crate::engine::api::body::JobBody;
 use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::extras::FIRST_DELAY;
+use crate::types::extras::{FIRST_DELAY, HISTORY};
 use crate::types::{ArgList, Ctime, JobId, Millis, NodeId, NodeSet, UnixMillis};
 
 impl Store {
@@ -50,7 +50,7 @@ impl Store {
             next_requeue,
             next_awake: Some(next_requeue.map_or(life, |requeue| requeue.min(life))),
             body: queue.and_then(|_| job.body.to_body()),
-            extras: self.jobs.extras(job).clone(),
+            extras: self.jobs.extras(job).without(HISTORY).to_static(),
             in_flight: job.is_in_flight(),
             queue: queue.map(Into::into),
         }

@@ -1,4 +1,4 @@
-//! What the holders of a job know of its failed deliveries: how many there were, and the last error.
+//! What the holders of a job know of its failed deliveries: how many there were, the last error, and the history.
 //!
 //! Only a delivery to a worker counts: a NACK, or a lease that ran out. `additional_deliveries` is RC1's counter, which also
 //! grows when a job that no worker saw is queued again, as after a restart. So timeouts have a counter of their own.
@@ -9,9 +9,11 @@
 use super::Store;
 use super::journal::Change;
 use super::phase::Phase;
+use super::progress::earlier_attempts;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::Extras;
-use crate::types::extras::{self, DELIVERIES, LAST_ERROR, TIMEOUTS, Tag};
+use crate::types::attempts::{self, FailedAttempt, FailureCause};
+use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, TIMEOUTS, Tag};
 
 impl Store {
     /// How often the job was delivered in vain, as far as this node knows.
@@ -64,6 +66,38 @@ impl Store {
         }
     }
 
+    /// Adds the current attempt to the job's history. Call it before the job's counters change.
+    pub(crate) fn record_attempt(&mut self, index: JobIndex, cause: FailureCause, reason: &[u8]) {
+        let job = &self.jobs[index];
+        let history = self.jobs.extras_at(index).get(HISTORY);
+        // These jobs accept a NACK again without another delivery.
+        if job.phase == Phase::HandingOff || (job.is_at_most_once() && history.is_some()) {
+            return;
+        }
+        let attempt = u32::try_from(earlier_attempts(job) + 1).unwrap_or(u32::MAX);
+        let failure = FailedAttempt { attempt, at: self.rt.now, cause, reason };
+        let history = attempts::appended(history.unwrap_or_default(), failure);
+        self.set_history(index, &history);
+    }
+
+    fn merge_history(&mut self, index: JobIndex, other: &[u8]) {
+        let own = self.jobs.extras_at(index).get(HISTORY).unwrap_or_default();
+        if own != other {
+            let history = attempts::merged(own, other);
+            if history != own {
+                self.set_history(index, &history);
+            }
+        }
+    }
+
+    fn set_history(&mut self, index: JobIndex, history: &[u8]) {
+        if !self.exceeds_hard_limit() {
+            self.tenants_lose(index);
+            self.record_failure(index, HISTORY, history);
+            self.tenants_gain(index);
+        }
+    }
+
     fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
         self.jobs.set_extra(index, tag, value);
         self.mark_changed(index, Change::New);
@@ -84,6 +118,9 @@ impl Store {
     pub(crate) fn merge_failures(&mut self, index: JobIndex, other: &Extras<'_>) {
         if other.is_empty() || self.jobs[index].phase == Phase::Ended {
             return;
+        }
+        if let Some(history) = other.get(HISTORY) {
+            self.merge_history(index, history);
         }
         for tag in [TIMEOUTS, DELIVERIES, LAST_ERROR] {
             let own = self.jobs.extras(&self.jobs[index]);

@@ -9,14 +9,14 @@ use crate::bus::Notice;
 use crate::bus::internal::{Bid, JobReport, Message};
 use crate::engine::api::effect::{Effects, Image, ImageFields, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::extras::{DELIVERIES, FIRST_DELAY, LAST_ERROR, OWNERSHIP, PROGRESS, TIMEOUTS, TOKEN, Tag};
+use crate::types::extras::{DELIVERIES, FIRST_DELAY, HISTORY, LAST_ERROR, OWNERSHIP, PROGRESS, TIMEOUTS, TOKEN, Tag};
 use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
 
 /// The most jobs in one message.
 const LONGEST_LIST: usize = 1000;
 
 /// The extras that the owner changes while a job lives.
-const CHANGING: [Tag; 5] = [TIMEOUTS, DELIVERIES, LAST_ERROR, TOKEN, PROGRESS];
+const CHANGING: [Tag; 6] = [TIMEOUTS, DELIVERIES, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
 
 /// What a step has to tell each node about the owners of jobs, in order. Neighbours of one kind share a message.
 #[derive(Debug, Default)]

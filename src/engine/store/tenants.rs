@@ -21,7 +21,7 @@ use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::reply::Refusal;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
-use crate::types::extras::{ATTRIBUTES, ENDED_IN, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
+use crate::types::extras::{ATTRIBUTES, ENDED_IN, HISTORY, MAX_ENDED_IN, PROGRESS, RESULT, RESULT_DROPPED};
 use crate::types::{Extras, JobId};
 
 /// Jobs, and the bytes of their bodies.
@@ -42,10 +42,10 @@ impl Usage {
         self.bytes -= job.body.len() as u64;
     }
 
-    /// What one job costs its tenants: its body, its attributes and its progress.
+    /// What one job costs its tenants: its body, its attributes, its progress and its history.
     fn of_job(jobs: &JobTable, job: &Job) -> Usage {
         let len = |tag| jobs.extras(job).get(tag).map_or(0, <[u8]>::len);
-        Usage { jobs: 1, bytes: (job.body.len() + len(ATTRIBUTES) + len(PROGRESS)) as u64 }
+        Usage { jobs: 1, bytes: (job.body.len() + len(ATTRIBUTES) + len(PROGRESS) + len(HISTORY)) as u64 }
     }
 
     pub(crate) fn gain(&mut self, more: Usage) {

@@ -41,6 +41,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
     script!("page.js"),
     script!("charts.js"),
+    script!("attempts.js"),
     script!("fields.js"),
     script!("forms.js"),
     script!("jobs.js"),

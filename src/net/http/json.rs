@@ -13,7 +13,8 @@ use super::gather::Overview;
 use super::history::{Chart, Point};
 use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
-use crate::types::extras::{ENDED, ExtraKind, ExtraRow, KEY_MARK_LEN, LAST_ERROR, Pairs};
+use crate::types::attempts::{self, FailedAttempt};
+use crate::types::extras::{ENDED, ExtraKind, ExtraRow, HISTORY, KEY_MARK_LEN, LAST_ERROR, Pairs};
 use crate::types::{FoundJob, JobId, NodeId, Place, QueueFigures, UnixMillis, error_text};
 
 /// How much of a body is told.
@@ -162,6 +163,7 @@ fn state(found: &FoundJob<'_>) -> (&'static str, u8) {
 fn job(found: &FoundJob<'_>) -> Value {
     let job = &found.job;
     let extras = job.extras.known().map(|(row, value)| json!([row.name, extra(row, value)]));
+    let history = attempts::entries(job.extras.get(HISTORY).unwrap_or_default());
     json!({
         "id": String::from_utf8_lossy(&job.id.text()),
         "queue": (!job.queue.is_empty() || job.ctime.0 > 0).then(|| bytes(&job.queue)),
@@ -179,6 +181,16 @@ fn job(found: &FoundJob<'_>) -> Value {
         "body": bytes(start_of(job.body.bytes())),
         "error": job.extras.get(LAST_ERROR).map(|error| String::from_utf8_lossy(error_text::summary(error))),
         "extras": extras.collect::<Vec<_>>(),
+        "history": history.map(failed_attempt).collect::<Vec<_>>(),
+    })
+}
+
+fn failed_attempt(failure: FailedAttempt<'_>) -> Value {
+    json!({
+        "attempt": failure.attempt,
+        "at": failure.at.0,
+        "cause": failure.cause.word(),
+        "reason": (!failure.reason.is_empty()).then(|| bytes(failure.reason)),
     })
 }
 

@@ -29,7 +29,7 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
 use crate::engine::store::outcomes::successor_of;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, GROUP, LAST_ERROR, STAYED, STAYS};
+use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, GROUP, HISTORY, LAST_ERROR, STAYED, STAYS};
 use crate::types::{
     Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
 };
@@ -409,7 +409,7 @@ pub(crate) fn move_job(
             if next.extras.get(STAYED).is_some() {
                 next.extras.set(STAYS, b"");
             }
-            [LAST_ERROR, FIRST_RETRY, FIRST_TTL, STAYED, DIED_IN]
+            [LAST_ERROR, HISTORY, FIRST_RETRY, FIRST_TTL, STAYED, DIED_IN]
                 .into_iter()
                 .for_each(|tag| next.extras.remove(tag));
         } else {

@@ -27,7 +27,7 @@ use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::job::Job;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::spill::reads::BodyReads;
-use crate::types::extras::{ATTRIBUTES, ENDED_AT, ENDED_IN, Pairs, RESULT};
+use crate::types::extras::{ATTRIBUTES, ENDED_AT, ENDED_IN, HISTORY, Pairs, RESULT};
 use crate::types::ownership::Stage;
 use crate::types::{
     BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, JobSearch, NodeId, NodeIndex, NodeSet, Piece, Place,
@@ -330,7 +330,8 @@ fn has_text(store: &Store, job: &Job, text: &[u8], reads: &BodyReads) -> bool {
             return true;
         }
     }
-    contains(extras.bytes(), text) || contains(reads.head(job), text)
+    // Commands that select jobs by their error must not match an earlier one.
+    extras.iter().any(|(tag, value)| tag != HISTORY && contains(value, text)) || contains(reads.head(job), text)
 }
 
 fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {

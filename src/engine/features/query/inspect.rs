@@ -6,11 +6,22 @@ use crate::engine::api::request::With;
 use crate::engine::api::request::states::JobState;
 use crate::engine::store::Store;
 use crate::engine::store::job::Job;
+use crate::types::extras::HISTORY;
 use crate::types::{JobId, Millis, NodeSet};
 
-/// SHOW. Who has the job, those know who know the connections.
-pub(crate) fn show_with_worker(store: &Store, id: Option<JobId>) -> Reply {
-    match store.show(id) {
+/// SHOW … HISTORY. The details have the history among their extras, even if it is empty.
+pub(crate) fn show_with_history(store: &Store, id: Option<JobId>) -> Reply {
+    let mut reply = store.show(id);
+    if let Reply::Job(job) = &mut reply {
+        let history = store.jobs.find(&job.id).and_then(|index| store.jobs.extras_at(index).get(HISTORY));
+        job.extras.set(HISTORY, history.unwrap_or_default());
+    }
+    reply
+}
+
+/// SHOW … WORKER. Who has the job, those know who know the connections.
+pub(crate) fn with_worker(shown: Reply) -> Reply {
+    match shown {
         Reply::Job(job) => Reply::JobAndWorker(job),
         other => other,
     }

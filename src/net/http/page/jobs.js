@@ -1,5 +1,6 @@
 // Jobs of all nodes: lists of those in one state, and one job with all that is known of it.
 
+import { firstFailure, historySection, lastError } from './attempts.js';
 import { fieldRows, moment } from './fields.js';
 import { prettyPrint } from './json.js';
 import { orderButtons, pauseButtons } from './orders.js';
@@ -104,8 +105,9 @@ function row(job, now) {
   const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
   if (view.queue === null && queue !== null) about.push(make('span', { class: 'queue' }, shown(queue)));
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
+  about.push(...firstFailure(job.history, now));
   if (extra(job, 'progress') !== undefined) about.push(make('span', {}, shown(extra(job, 'progress')).slice(0, 200)));
-  const error = job.error || letterOf(job)?.reason;
+  const error = lastError(job) || letterOf(job)?.reason;
   if (error !== undefined) about.push(make('span', { class: 'bad' }, shown(error).slice(0, 200)));
   if (extra(job, 'key') !== undefined) about.push(make('span', { class: 'soft' }, `key ${shown(extra(job, 'key'))}`));
   // Traces are for machines; the job itself shows them.
@@ -177,7 +179,7 @@ function drawOne(job, nodes, now) {
   }
   const list = make('dl', { class: 'facts' });
   for (const [name, value] of pairs) list.append(make('dt', {}, name), make('dd', {}, value));
-  const parts = [make('p', { class: 'mono id' }, job.id), list];
+  const parts = [make('p', { class: 'mono id' }, job.id), list, ...historySection(job.history, now)];
   const error = extra(job, 'last-error');
   if (error !== undefined) {
     // The server cuts long errors, perhaps inside a character. The rest is still text.

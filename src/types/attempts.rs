@@ -1,0 +1,168 @@
+//! The attempt history of a job: its first failure and its latest ones.
+//!
+//! The value of the extra [`HISTORY`](super::extras::HISTORY) is a list of entries in the order of their attempts, integers
+//! little-endian:
+//!
+//! | offset | size | field                             |
+//! |--------|------|-----------------------------------|
+//! | 0      | 4    | number of the attempt             |
+//! | 4      | 8    | when it failed, Unix milliseconds |
+//! | 12     | 1    | 0 for NACK, 1 for a timeout       |
+//! | 13     | 2    | length of the reason              |
+//! | 15     | …    | the reason                        |
+
+use super::{UnixMillis, error_text};
+
+/// How many failures are kept beside the first.
+const LATEST: usize = 4;
+/// Most bytes of an entry's reason.
+const MAX_REASON: usize = 256;
+
+/// How an attempt failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FailureCause {
+    Nack = 0,
+    /// The lease ran out.
+    Timeout = 1,
+}
+
+impl FailureCause {
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            FailureCause::Nack => "nack",
+            FailureCause::Timeout => "timeout",
+        }
+    }
+}
+
+/// One entry of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FailedAttempt<'a> {
+    pub(crate) attempt: u32,
+    pub(crate) at: UnixMillis,
+    pub(crate) cause: FailureCause,
+    /// Empty if the worker gave none.
+    pub(crate) reason: &'a [u8],
+}
+
+/// The entries of a history, up to the first malformed one.
+pub(crate) fn entries(mut history: &[u8]) -> impl Iterator<Item = FailedAttempt<'_>> {
+    std::iter::from_fn(move || {
+        let (attempt, rest) = history.split_first_chunk()?;
+        let (at, rest) = rest.split_first_chunk()?;
+        let (cause, rest) = rest.split_first()?;
+        let (len, rest) = rest.split_first_chunk()?;
+        let (reason, rest) = rest.split_at_checked(u16::from_le_bytes(*len).into())?;
+        let cause = *[FailureCause::Nack, FailureCause::Timeout].get(usize::from(*cause))?;
+        let (attempt, at) = (u32::from_le_bytes(*attempt), UnixMillis(u64::from_le_bytes(*at)));
+        history = rest;
+        (reason.len() <= MAX_REASON).then_some(FailedAttempt { attempt, at, cause, reason })
+    })
+}
+
+/// A history with one more failure, of whose reason it keeps the line that says what went wrong.
+///
+/// A dead letter or a moved job inherits the history but not the counters, so its attempts are numbered on from the last entry.
+pub(crate) fn appended(history: &[u8], failure: FailedAttempt<'_>) -> Vec<u8> {
+    let next = entries(history).last().map_or(1, |last| last.attempt.saturating_add(1));
+    let reason = shortened(error_text::summary(failure.reason));
+    let failure = FailedAttempt { attempt: failure.attempt.max(next), reason, ..failure };
+    encode(entries(history).chain([failure]).collect())
+}
+
+/// What two holders know together. The order of merges does not matter, nor does a repetition.
+pub(crate) fn merged(one: &[u8], other: &[u8]) -> Vec<u8> {
+    encode(entries(one).chain(entries(other)).collect())
+}
+
+fn encode(mut failures: Vec<FailedAttempt<'_>>) -> Vec<u8> {
+    failures.sort_unstable();
+    // Both sides of a partition may have made the same attempt. The earlier failure stays.
+    failures.dedup_by_key(|failure| failure.attempt);
+    if failures.len() > 1 + LATEST {
+        failures.drain(1..failures.len() - LATEST);
+    }
+    let mut history = Vec::new();
+    for FailedAttempt { attempt, at, cause, reason } in failures {
+        history.extend(attempt.to_le_bytes());
+        history.extend(at.0.to_le_bytes());
+        history.push(cause as u8);
+        history.extend((reason.len() as u16).to_le_bytes());
+        history.extend(reason);
+    }
+    history
+}
+
+/// The start of a reason, cut between characters if it is text.
+fn shortened(reason: &[u8]) -> &[u8] {
+    let start = &reason[..reason.len().min(MAX_REASON)];
+    match str::from_utf8(start) {
+        Err(cut) if cut.error_len().is_none() && start.len() < reason.len() => &start[..cut.valid_up_to()],
+        _ => start,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn nack(attempt: u32, at: u64, reason: &[u8]) -> FailedAttempt<'_> {
+        FailedAttempt { attempt, at: UnixMillis(at), cause: FailureCause::Nack, reason }
+    }
+
+    fn history_of(failures: &[(u32, u64)]) -> Vec<u8> {
+        failures.iter().fold(Vec::new(), |history, (attempt, at)| appended(&history, nack(*attempt, *at, b"x")))
+    }
+
+    fn numbers(history: &[u8]) -> Vec<u32> {
+        entries(history).map(|failure| failure.attempt).collect()
+    }
+
+    #[test]
+    fn the_first_and_the_last_four_failures_stay() {
+        let failures: Vec<_> = (1..=9).map(|attempt| (attempt, 0)).collect();
+        assert_eq!(numbers(&history_of(&failures[..5])), [1, 2, 3, 4, 5]);
+        assert_eq!(numbers(&history_of(&failures[..6])), [1, 3, 4, 5, 6]);
+        assert_eq!(numbers(&history_of(&failures)), [1, 6, 7, 8, 9]);
+    }
+
+    #[test]
+    fn a_job_with_an_inherited_history_goes_on_counting() {
+        assert_eq!(numbers(&history_of(&[(2, 0), (7, 0), (1, 0), (2, 0)])), [2, 7, 8, 9]);
+    }
+
+    #[test]
+    fn a_reason_is_one_line_of_whole_characters() {
+        for (reason, expected) in [
+            ("x".repeat(256), "x".repeat(256)),
+            ("x".repeat(257), "x".repeat(256)),
+            ("€".repeat(100), "€".repeat(85)),
+            ("Traceback (most recent call last):\n  File \"a.py\"\nKeyError: 1\n".into(), "KeyError: 1".into()),
+        ] {
+            let history = appended(b"", nack(1, 5, reason.as_bytes()));
+            assert_eq!(entries(&history).collect::<Vec<_>>(), [nack(1, 5, expected.as_bytes())]);
+        }
+    }
+
+    fn any_history() -> impl Strategy<Value = Vec<u8>> {
+        prop::collection::vec((1..12u32, 0..3u64), 0..8).prop_map(|failures| history_of(&failures))
+    }
+
+    proptest! {
+        #[test]
+        fn holders_converge_in_any_order(a in any_history(), b in any_history(), c in any_history()) {
+            prop_assert_eq!(merged(&a, &a), a.clone());
+            prop_assert_eq!(merged(&a, &b), merged(&b, &a));
+            prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
+        }
+
+        #[test]
+        fn any_bytes_merge_into_a_bounded_history(a in any_history(), bytes: Vec<u8>) {
+            let history = merged(&a, &bytes);
+            prop_assert!(entries(&history).count() <= 1 + LATEST);
+            prop_assert_eq!(merged(&history, b""), history);
+        }
+    }
+}
