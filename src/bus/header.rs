@@ -96,8 +96,10 @@ impl Features {
     pub(crate) const OWNERSHIP: Features = Features(4096);
     /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.
     pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
+    /// Holds barriers back, and votes on them.
+    pub(crate) const BARRIERS: Features = Features(1 << 20);
     /// What this version announces in any case.
-    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16);
+    pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20);
     /// All that this version knows.
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 

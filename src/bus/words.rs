@@ -93,7 +93,7 @@ pub struct Motion {
     pub place: u64,
     /// The token that the worker would get.
     pub token: u64,
-    /// How many jobs of the group workers may have at a time.
+    /// How many jobs of the group workers may have at a time. Zero: the job is a barrier.
     pub in_flight: u16,
     /// How long a node that agrees must remember place and token. Zero: the order is soft.
     pub remember: Millis,

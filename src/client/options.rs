@@ -100,6 +100,14 @@ impl AddOptions {
         self
     }
 
+    /// The job is delivered once all earlier jobs of its [`group`](AddOptions::group) have ended. Servers up to 0.4.0 refuse it.
+    #[must_use]
+    pub fn barrier(mut self) -> AddOptions {
+        // Behind an attribute the word would be the name of another one.
+        self.words.insert(0, b"BARRIER".to_vec());
+        self
+    }
+
     /// Refuse the job if its queue has so many.
     #[must_use]
     pub fn max_len(self, jobs: u64) -> AddOptions {

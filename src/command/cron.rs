@@ -91,9 +91,11 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
             (own[index], at, in_attributes) = (Some(at + 1), at + 2, false);
             continue;
         }
-        let follows = job_option_arity(word);
+        let is_name = in_attributes && at + 1 < args.len();
+        let follows =
+            job_option_arity(word).filter(|follows| !is_name || *follows != Follows::NothingOutsidePairs);
         let words = match follows {
-            Some(Follows::Nothing) => 1,
+            Some(Follows::Nothing | Follows::NothingOutsidePairs) => 1,
             Some(Follows::Pairs) => 3,
             Some(Follows::Value) | None => 2,
         };

@@ -99,7 +99,8 @@ const WITH_WORKER: ArgDoc = ArgDoc {
 
 const WITH_HISTORY: ArgDoc = ArgDoc {
     token: Some("HISTORY"),
-    ..ArgDoc::required("history", ArgType::Flag, "include the first and the last four failed attempts").optional()
+    ..ArgDoc::required("history", ArgType::Flag, "include the first and the last four failed attempts")
+        .optional()
 };
 
 /// How a job is named by its key, instead of its ID.
@@ -314,6 +315,15 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
             Ok(())
         },
     ),
+    OptionRow::<AddJobOptions>::flag(
+        "BARRIER",
+        "barrier",
+        "after GROUP: wait until all earlier jobs of the group have ended",
+        |options| {
+            options.extras.set(extras::BARRIER, &1u64.to_le_bytes());
+        },
+    )
+    .yielding_to_pairs(),
     OptionRow::value(
         "DEDUP",
         "key",
@@ -373,7 +383,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
 ];
 
 /// How many options ADDJOB has.
-const OPTIONS: usize = 19;
+const OPTIONS: usize = 20;
 
 /// Reads an option that overrides a field of the queue's policy, as QCONF SET reads that field.
 fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandError> {

@@ -9,6 +9,7 @@ pub(super) struct OptionRow<T> {
     token: &'static str,
     doc: ArgDoc,
     takes: Takes<T>,
+    ends_pairs: bool,
 }
 
 /// Takes a name and its value.
@@ -83,6 +84,11 @@ impl<T> OptionRow<T> {
         OptionRow { doc, ..self }
     }
 
+    /// The same flag, but inside a list of pairs its token is a name, as it was before the flag existed.
+    pub(super) const fn yielding_to_pairs(self) -> OptionRow<T> {
+        OptionRow { ends_pairs: false, ..self }
+    }
+
     const fn row(
         token: &'static str,
         name: &'static str,
@@ -92,7 +98,7 @@ impl<T> OptionRow<T> {
     ) -> OptionRow<T> {
         let repeats = Repeats::Never;
         let doc = ArgDoc { name, kind, token: Some(token), optional: true, repeats, summary };
-        OptionRow { token, doc, takes }
+        OptionRow { token, doc, takes, ends_pairs: true }
     }
 }
 
@@ -143,7 +149,9 @@ pub(super) fn parse<T>(
                 };
                 set(into, name, value)?;
                 at += 2;
-                if args.get(at).is_none_or(|word| find(word).is_some()) {
+                // A last word cannot be a name.
+                let ends_list = |row: &OptionRow<T>| row.ends_pairs || at + 1 == args.len();
+                if args.get(at).is_none_or(|word| find(word).is_some_and(ends_list)) {
                     break;
                 }
             },
@@ -164,6 +172,8 @@ pub(super) fn parse<T>(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Follows {
     Nothing,
+    /// Nothing, except inside a list of pairs, where the token is a name.
+    NothingOutsidePairs,
     Value,
     Pairs,
 }
@@ -172,7 +182,8 @@ pub(super) enum Follows {
 pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> {
     let row = rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word))?;
     Some(match row.takes {
-        Takes::Nothing(_) => Follows::Nothing,
+        Takes::Nothing(_) if row.ends_pairs => Follows::Nothing,
+        Takes::Nothing(_) => Follows::NothingOutsidePairs,
         Takes::Pairs(_) => Follows::Pairs,
         _ => Follows::Value,
     })

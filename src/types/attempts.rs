@@ -113,7 +113,9 @@ mod tests {
     }
 
     fn history_of(failures: &[(u32, u64)]) -> Vec<u8> {
-        failures.iter().fold(Vec::new(), |history, (attempt, at)| appended(&history, nack(*attempt, *at, b"x")))
+        failures
+            .iter()
+            .fold(Vec::new(), |history, (attempt, at)| appended(&history, nack(*attempt, *at, b"x")))
     }
 
     fn numbers(history: &[u8]) -> Vec<u32> {
@@ -139,7 +141,10 @@ mod tests {
             ("x".repeat(256), "x".repeat(256)),
             ("x".repeat(257), "x".repeat(256)),
             ("€".repeat(100), "€".repeat(85)),
-            ("Traceback (most recent call last):\n  File \"a.py\"\nKeyError: 1\n".into(), "KeyError: 1".into()),
+            (
+                "Traceback (most recent call last):\n  File \"a.py\"\nKeyError: 1\n".into(),
+                "KeyError: 1".into(),
+            ),
         ] {
             let history = appended(b"", nack(1, 5, reason.as_bytes()));
             assert_eq!(entries(&history).collect::<Vec<_>>(), [nack(1, 5, expected.as_bytes())]);

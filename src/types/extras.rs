@@ -167,6 +167,13 @@ pub const ROWS: &[ExtraRow] = &[
         max_len: 32,
         audience: Audience::Observers,
     },
+    ExtraRow {
+        tag: BARRIER,
+        name: "barrier",
+        kind: ExtraKind::Integer,
+        max_len: 8,
+        audience: Audience::Observers,
+    },
 ];
 
 /// Which jobs go before it, and which behind: the higher the number, the earlier it is done.
@@ -179,6 +186,8 @@ pub(crate) const OWNERSHIP: Tag = Tag(41);
 pub const GROUP: Tag = Tag(24);
 /// Most bytes of that name.
 pub const MAX_GROUP: usize = 1024;
+/// The job waits until all earlier jobs of its group have ended. The value is 1, in eight bytes.
+pub(crate) const BARRIER: Tag = Tag(57);
 /// The job's place in its group, eight bytes: workers get the job with the lowest place first. No field of SHOW.
 pub const PLACE: Tag = Tag(25);
 /// The number of the last delivery of a grouped job, eight bytes. No field of SHOW.

@@ -57,7 +57,7 @@ await test('failing jobs show why and since when, and are retried', `${urls[2]}#
   await shows('#jobs .bad', "KeyError: 'to' | TypeError: no address");
   await shows('#jobs .when', /^retry in (59|5\d) min.* \| retry in 1 h 5\d min$/);
   await go('#state=dead');
-  await shows('#jobs .about > *', "mail | 1 failed attempt | KeyError: 'to'");
+  await shows('#jobs .about > :not(.since)', "mail | 1 failed attempt | KeyError: 'to'");
   await shows('#jobs .when', /^dead-lettered \d+ (ms|s|min).* ago$/);
   await click('#jobs .row');
   await shows('#detail .facts > *', /Dead-lettered \| 20\d\d-.* UTC, .* ago \|.* First added \| 20\d\d-.* UTC, .* ago/);

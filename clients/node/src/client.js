@@ -8,6 +8,7 @@ const { Cluster } = require('./cluster.js');
 const { listDeadLetters } = require('./dead-letters.js');
 const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
+const { findHistory } = require('./history.js');
 const { exactJson } = require('./json.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, checked, given, refuseUnknown } = require('./options.js');
 const { end, fields, isUnknownForm, schedule } = require('./replies.js');
@@ -416,6 +417,10 @@ class Disque {
   async bindings(topic) {
     const rows = await this.#administer('QBINDINGS', ...(topic === undefined || topic === null ? [] : [topic]));
     return rows.map((row) => row.map(String)).map(([topic, queue, where]) => ({ topic, queue, where: where || null }));
+  }
+
+  async history(id) {
+    return findHistory(this.#cluster, id);
   }
 
   async deadLetters(queue, options) {

@@ -70,6 +70,8 @@ export interface AddOptions {
   priority?: number;
   /** Workers do the jobs of a group one after the other, in the order in which they were added. */
   group?: string;
+  /** The job waits until all earlier jobs of its `group` have ended, even where the queue runs them in parallel. */
+  barrier?: boolean;
   /** The time of the first delivery, instead of `delay`. */
   at?: Date;
   /** Holds the job back until `enqueue`. After this time a status check appears in `QUEUE.check`. See `Disque.prepared`. */
@@ -154,6 +156,15 @@ export interface DeadLetter {
   deliveries: number;
   lastError: string | null;
   failedAt: Date;
+}
+
+export interface FailedAttempt {
+  attempt: number;
+  failedAt: Date;
+  /** `nack`, or `timeout` if the lease expired. */
+  cause: string;
+  /** The line of the worker's reason that says what went wrong, cut to 256 bytes. */
+  reason: string | null;
 }
 
 /** How a job ended, if it has. */
@@ -309,6 +320,8 @@ export class Disque {
   /** Resolves to whether the binding existed. */
   unbind(topic: string, queue: string): Promise<boolean>;
   bindings(topic?: string): Promise<Binding[]>;
+  /** The first and the last four failures of a job or dead letter, oldest first. Null if no reachable node knows it. */
+  history(id: string): Promise<FailedAttempt[] | null>;
   /** The newest `count` (100 by default) jobs that failed in `queue`, from all reachable nodes. */
   deadLetters(queue: string, options?: { count?: number }): Promise<DeadLetter[]>;
   /**

@@ -16,7 +16,7 @@ function given(options) {
 }
 
 const ADD_OPTIONS = `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
-  keep priority group prepared`.split(/\s+/);
+  keep priority group barrier prepared`.split(/\s+/);
 const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
 
 /** @type {Record<string, string>} Ours for the options of BullMQ and the Python package, in lower case without underscores. */

@@ -71,6 +71,7 @@ function jobOptions(options) {
   for (const [name, value] of Object.entries(values)) {
     if (value !== undefined) words.push(name, value);
   }
+  if (options.barrier) words.push('BARRIER');
   if (replace) words.push('REPLACE');
   if (asynchronous) words.push('ASYNC');
   if (sync) words.push('SYNC');

@@ -96,6 +96,33 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     assert.equal((await disque.fetch('q', { timeout: 20_000 }))[0].text, 'one');
   });
 
+  test('the history of a dead letter is found at any node', async (t) => {
+    const [disque, owner] = (await cluster(t, 2)).map((node) => client(t, node.address));
+    const id = await owner.add('q', 'x', { replicate: 1 });
+    assert.deepEqual(await disque.history(id), []);
+    await (await owner.fetch('q'))[0].nack();
+    await (await owner.fetch('q'))[0].nack({ dead: true, reason: 'broken' });
+    await eventually(async () => (await disque.deadLetters('q')).length === 1, 'it is listed');
+    const [letter] = await disque.deadLetters('q');
+    const history = await disque.history(letter.id);
+    assert.deepEqual(history.map(({ attempt, cause, reason }) => [attempt, cause, reason]), [[1, 'nack', null], [2, 'nack', 'broken']]);
+    assert.ok(history[0].failedAt <= history[1].failedAt);
+    assert.equal(await disque.history('D-00000000-000000000000000000000000-05a1'), null);
+  });
+
+  test('a barrier follows its batch', async (t) => {
+    const { disque } = await single(t);
+    await disque.setPolicy('q', { groupInFlight: 0 });
+    const members = await disque.addMany('q', ['a', 'b'], { group: 'run' });
+    await disque.add('q', 'finish', { group: 'run', barrier: true, attributes: { a: 'b' } });
+    assert.deepEqual(await texts(disque, 'q'), ['a', 'b']);
+    await disque.ack(members[0]);
+    assert.deepEqual(await texts(disque, 'q'), []);
+    await disque.ack(members[1]);
+    assert.deepEqual(await texts(disque, 'q'), ['finish']);
+    await assert.rejects(disque.add('q', 'x', { barrier: true }), /GROUP/);
+  });
+
   test('a prepared job follows its transaction', async (t) => {
     const { server, address } = await single(t);
     const disque = client(t, address, { rounds: 1 });

@@ -100,6 +100,34 @@ class Blocking(ServerTest):
         self.assertEqual(client.redrive("q", find="body1"), 1)
         self.assertEqual(client.fetch("q", timeout=PATIENCE)[0].body, b"body1")
 
+    def test_history_is_found_at_any_node(self):
+        nodes = self.cluster()
+        owner = self.client(nodes[2])
+        id = owner.add("q", "x", replicate=1, retry=60)
+        client = self.open(nodes[0])
+        self.assertEqual(client.history(id), [])
+        owner.fetch("q", lease=0.01)
+        owner.fetch("q", timeout=PATIENCE)
+        owner.nack(id, dead=True, reason="broken")
+        eventually(lambda: client.dead_letters("q"), "it is listed")
+        [letter] = client.dead_letters("q")
+        history = client.history(letter.id)
+        self.assertEqual([(each.attempt, each.cause, each.reason) for each in history], [(1, "timeout", None), (2, "nack", "broken")])
+        self.assertLessEqual(letter.failed_at.year - history[0].failed_at.year, 1)
+        self.assertIsNone(client.history("D-00000000-000000000000000000000000-05a1"))
+
+    def test_a_barrier_follows_its_batch(self):
+        self.disque.set_policy("q", group_in_flight=0)
+        members = self.disque.add_many("q", ["a", "b"], group="run")
+        self.disque.add("q", "finish", group="run", barrier=True, attributes={"barrier": "1"}, key="finish")
+        self.assertEqual([job.id for job in self.disque.fetch("q", count=9)], members)
+        self.disque.ack(members[0])
+        self.assertEqual(self.disque.fetch("q", timeout=0), [])
+        self.disque.ack(members[1])
+        [job] = self.disque.fetch("q", timeout=PATIENCE)
+        self.assertEqual((job.body, job.attributes), (b"finish", {"barrier": "1"}))
+        self.assertRaisesRegex(disque.Refused, "GROUP", self.disque.add, "q", "x", barrier=True)
+
     def test_call_raises_for_a_job_that_failed(self):
         other = self.client(self.node)
         for reason, end in (("dead", lambda id: other.nack(id, dead=True)), ("cancelled", other.cancel)):

@@ -1,6 +1,8 @@
 //! The fields of one job or queue as aligned `name: value` lines.
 
-use super::{Colour, terminal};
+use std::time::SystemTime;
+
+use super::{Colour, span, terminal};
 use crate::resp::Reply;
 use crate::types::quoting::is_printable;
 
@@ -11,15 +13,39 @@ pub(super) fn write(out: &mut Vec<u8>, pairs: &[(&Reply, &Reply)], colour: Colou
     for (name, (_, value)) in names.iter().zip(pairs) {
         let gap = width - name.len() + 1;
         out.extend_from_slice(format!("{}{:gap$}", colour.cyan(name), "").as_bytes());
-        match value.bytes().filter(|text| name == "last-error:" && text.contains(&b'\n')) {
-            Some(trace) => write_lines(out, trace, width + 1),
+        let lines = match name.as_str() {
+            "last-error:" => value.bytes().filter(|text| text.contains(&b'\n')).map(<[u8]>::to_vec),
+            "history:" => {
+                history_lines(value, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())
+            }
+            _ => None,
+        };
+        match lines {
+            Some(lines) => write_lines(out, &lines, width + 1),
             None => write_value(out, value, colour),
         }
         out.push(b'\n');
     }
 }
 
-/// Writes a stack trace as lines, those after the first indented by `indent` columns.
+/// A line for each failed attempt of SHOW … HISTORY. `now` is in Unix seconds.
+fn history_lines(history: &Reply, now: u64) -> Option<Vec<u8>> {
+    let Reply::Array(entries) = history else { return None };
+    let line = |entry: &Reply| {
+        let [(_, Reply::Integer(attempt)), (_, Reply::Integer(at)), (_, cause), (_, reason), ..] =
+            entry.pairs()?[..]
+        else {
+            return None;
+        };
+        let ago = span(now.saturating_sub(at.unsigned_abs() / 1000));
+        let reason = reason.bytes().map_or(Vec::new(), |reason| [b": ", reason].concat());
+        Some([format!("attempt {attempt}, {ago} ago, ").as_bytes(), cause.bytes()?, &reason].concat())
+    };
+    let lines: Vec<Vec<u8>> = entries.iter().map(line).collect::<Option<_>>()?;
+    (!lines.is_empty()).then(|| lines.join(&b'\n'))
+}
+
+/// Writes a text as lines, those after the first indented by `indent` columns.
 fn write_lines(out: &mut Vec<u8>, text: &[u8], indent: usize) {
     let lines: Vec<String> = text.trim_ascii_end().split(|byte| *byte == b'\n').map(readable_line).collect();
     out.extend_from_slice(lines.join(&format!("\n{:indent$}", "")).as_bytes());
@@ -82,6 +108,22 @@ pub(super) fn bare(text: &[u8]) -> String {
 mod tests {
     use super::super::tests::text;
     use super::*;
+
+    #[test]
+    fn a_history_has_a_line_for_each_failure() {
+        let entry = |attempt, at, cause, reason| {
+            let names = ["attempt", "failed-at", "cause", "reason"].map(text);
+            let values = [Reply::Integer(attempt), Reply::Integer(at), text(cause), reason];
+            Reply::Array(names.into_iter().zip(values).flat_map(<[Reply; 2]>::from).collect())
+        };
+        let history = Reply::Array(vec![
+            entry(1, 800_000, "nack", text("no disk")),
+            entry(7, 995_000, "timeout", Reply::Nil),
+        ]);
+        let expected = "attempt 1, 3m20s ago, nack: no disk\nattempt 7, 5s ago, timeout";
+        assert_eq!(history_lines(&history, 1000), Some(expected.into()));
+        assert_eq!(history_lines(&Reply::Array(vec![]), 1000), None);
+    }
 
     #[test]
     fn values_line_up_and_are_quoted_only_when_needed() {

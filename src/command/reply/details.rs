@@ -56,9 +56,10 @@ fn job_with(
     out: &mut Output,
 ) {
     let fields = job_fields(job);
-    let history = job.extras.get(HISTORY).map(|history| {
-        ("history", Value::Array(attempts::entries(history).map(failed_attempt).collect()))
-    });
+    let history = job
+        .extras
+        .get(HISTORY)
+        .map(|history| ("history", Value::Array(attempts::entries(history).map(failed_attempt).collect())));
     let more = more.iter().chain(&history);
     let bytes = out.bytes_mut();
     write::array(bytes, 2 * (fields.len() + 1 + job.extras.known().count() + more.clone().count()));

@@ -11,6 +11,10 @@ const NO_MAJORITY: &str = "NOREPL The queue has group-order strict, and this nod
                            try another node";
 const GROUP_UNCONFIRMED: &str =
     "ERR GROUP keeps its order by confirmations and leases; leave ASYNC and RETRY 0 away";
+const BARRIER_WITHOUT_GROUP: &str =
+    "ERR BARRIER waits for the earlier jobs of its group; name the group with GROUP";
+const BARRIER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for BARRIER; upgrade all nodes first";
+const TOO_MANY_BINDINGS: &str = "ERR There is no room for the bindings: those of one topic may take 1 MB, or 16 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND";
 const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
 const QUEUE_FULL: &str = "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later";
 const TENANT_FULL: &str =
@@ -48,6 +52,8 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::NoMember => NO_MEMBER,
         Refusal::NoMajority => NO_MAJORITY,
         Refusal::GroupUnconfirmed => GROUP_UNCONFIRMED,
+        Refusal::BarrierWithoutGroup => BARRIER_WITHOUT_GROUP,
+        Refusal::BarrierUnsupported => BARRIER_UNSUPPORTED,
         Refusal::Stale => STALE,
         Refusal::NotEnoughDisks => NOT_ENOUGH_DISKS,
         Refusal::NoFile => NO_FILE,
@@ -71,9 +77,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::NoSchedule => "ERR There is no schedule with this name; CRON LIST shows all",
         Refusal::PoliciesFull => POLICIES_FULL,
         Refusal::TopicAtMostOnce => "ERR Jobs of a topic are delivered at least once; leave RETRY 0 away",
-        Refusal::TooManyBindings => {
-            "ERR There is no room for the bindings: those of one topic may take 1 MB, or 16 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND"
-        }
+        Refusal::TooManyBindings => TOO_MANY_BINDINGS,
         Refusal::Leaving => "LEAVING This node is leaving the cluster, please connect to a different one",
         Refusal::UnknownJob => "NOJOB Job not known in the context of this node.",
         Refusal::TooLate => {

@@ -152,6 +152,7 @@ released_enum! {
     }
     from_core -> Refusal {
         CoreRefusal::ReplyTooLarge | CoreRefusal::RecordsTooLarge | CoreRefusal::FanOutTooLarge => Refusal::OutOfMemory,
+        CoreRefusal::BarrierWithoutGroup | CoreRefusal::BarrierUnsupported => Refusal::GroupUnconfirmed,
         CoreRefusal::IsReplaying => Refusal::TooManyReplays,
         CoreRefusal::OwnerUnanswered => Refusal::Stale,
         CoreRefusal::RetainedUnanswered(_) | CoreRefusal::Partial { .. } | CoreRefusal::PermitInTransaction => Refusal::NotEnoughNodes,

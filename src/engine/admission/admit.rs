@@ -7,6 +7,7 @@ use std::num::NonZeroU16;
 
 use super::origin::Origin;
 use super::{room, targets};
+use crate::bus::Features;
 use crate::engine::api::body::JobBody;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
@@ -20,7 +21,7 @@ use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tenants::Usage;
-use crate::types::extras::{FIRST_DELAY, GROUP, PREPARED};
+use crate::types::extras::{BARRIER, FIRST_DELAY, GROUP, PREPARED};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
 /// A job that somebody asks for.
@@ -74,7 +75,7 @@ pub(crate) fn admit(
     let mut terms = terms(store, &job, &policy, source);
     let kept_here = origin == Origin::FanOut || !create::keeps_no_copies(store, terms.replicate);
     if source.is_none() {
-        check_options(&job, &terms)?;
+        check_options(store, &job, &terms)?;
         check_cluster(store, &job, &policy, &terms, kept_here)?;
     }
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
@@ -148,7 +149,7 @@ fn usage_of(job: &AddJob<'_>, batch: Option<Usage>) -> Usage {
 pub(crate) fn validate(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
     let policy = store.policy_by_name(store.queues.find(job.queue), job.queue);
     let terms = terms(store, job, &policy, None);
-    check_options(job, &terms)?;
+    check_options(store, job, &terms)?;
     if terms.retry.is_zero() && policy.is_topic() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
 }
 
@@ -181,14 +182,15 @@ pub(crate) fn derived_job<'a>(
 
 #[inline(always)]
 fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobIndex>) -> Terms {
-    let life = job.ttl.unwrap_or(policy.ttl.millis());
+    let life = job.ttl.unwrap_or_else(|| default_ttl(job, policy));
     // RC1 counts a given TTL from the command. A default one, and any with AT, counts from the due time.
     let ttl = if job.ttl.is_some() && job.at.is_none() {
         life
     } else {
         Millis(life.0.saturating_add(job.delay.millis().0))
     };
-    let retry = job.retry.or(policy.retry).unwrap_or_else(|| default_retry(life));
+    let retry =
+        job.retry.or(policy.retry).unwrap_or_else(|| default_retry(job.ttl.unwrap_or(policy.ttl.millis())));
     let mut terms = match job.replicate.map(NonZeroU16::get).or(policy.replicate) {
         Some(replicate) => Terms { ttl, retry, replicate, replicate_min: replicate },
         None => {
@@ -212,6 +214,13 @@ fn terms(store: &Store, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
         }
     }
     terms
+}
+
+/// The TTL of a job that names none. A barrier must outlive the jobs that it waits for.
+#[inline(always)]
+pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
+    let ttl = policy.ttl.millis();
+    if is_barrier(job) { Span32::new(Millis(2 * ttl.0)).millis() } else { ttl }
 }
 
 #[cold]
@@ -319,9 +328,12 @@ fn check_queue(
     }
 }
 
-/// Options that contradict each other.
+/// Options that contradict each other, or that a member does not know.
 #[inline(always)]
-fn check_options(job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
+fn check_options(store: &Store, job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
+    if is_barrier(job) {
+        check_barrier(store, job)?;
+    }
     if !job.extras.is_empty()
         && (terms.retry.is_zero() || job.replication == Replication::Async)
         && is_grouped(job)
@@ -334,6 +346,22 @@ fn check_options(job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
     } else {
         Ok(())
     }
+}
+
+#[cold]
+fn check_barrier(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
+    if !is_grouped(job) {
+        Err(Refusal::BarrierWithoutGroup)
+    } else if !store.nodes.those_known_without(Features::BARRIERS).is_empty() {
+        Err(Refusal::BarrierUnsupported)
+    } else {
+        Ok(())
+    }
+}
+
+#[inline(always)]
+fn is_barrier(job: &AddJob<'_>) -> bool {
+    !job.extras.is_empty() && job.extras.get(BARRIER).is_some()
 }
 
 #[inline(always)]

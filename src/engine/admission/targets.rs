@@ -1,6 +1,6 @@
 //! A job that enters a topic takes the list of its bound queues with it, so that every holder can fan it out alike.
 
-use super::admit::{Terms, default_retry, is_strictly_ordered};
+use super::admit::{Terms, default_retry, default_ttl, is_strictly_ordered};
 use super::origin::Origin;
 use crate::engine::api::policy::PolicyField;
 use crate::engine::api::reply::Refusal;
@@ -61,7 +61,7 @@ pub(super) fn add_targets(
             && bound.ttl != policy.ttl
             && store.queues.policies.is_set(queue, PolicyField::Ttl);
         if has_own_ttl {
-            Pairs::push(&mut ttls, (queue, &bound.ttl.show()));
+            Pairs::push(&mut ttls, (queue, &Span32::new(default_ttl(job, &bound)).show()));
         }
         let retry = match job.retry.or(bound.retry).filter(|retry| !retry.is_zero() || may_come_once) {
             _ if is_at_most_once => Span32::ZERO,

@@ -422,6 +422,10 @@ pub enum Refusal {
     OwnerUnanswered,
     /// GETJOB in a transaction would have to wait for another node's permit.
     PermitInTransaction,
+    /// BARRIER without GROUP.
+    BarrierWithoutGroup,
+    /// BARRIER while a member would deliver the job at once.
+    BarrierUnsupported,
     /// A command may have left jobs out.
     Partial {
         /// How many it has handled.
@@ -459,6 +463,8 @@ impl Refusal {
             Refusal::AtMostOnceReplicated => "RETRY 0 needs REPLICATE 1",
             Refusal::TopicAtMostOnce => "a topic takes no job with RETRY 0",
             Refusal::GroupUnconfirmed => "GROUP excludes RETRY 0 and ASYNC",
+            Refusal::BarrierWithoutGroup => "BARRIER needs GROUP",
+            Refusal::BarrierUnsupported => "a node is too old for BARRIER",
             Refusal::DelayNotBelowTtl => "DELAY is not below TTL",
             Refusal::NoFile | Refusal::NotEnoughDisks => "too few nodes have an append-only file",
             _ => "too few nodes accept a replica",

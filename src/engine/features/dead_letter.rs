@@ -76,8 +76,8 @@ pub(super) fn dead_letter(
     true
 }
 
-/// A job expires that nobody has done. It gets a dead letter if its queue wants that, or if it has failed and had
-/// deliveries left. The caller ends the job.
+/// A job expires that nobody has done. It gets a dead letter if its queue wants that, if it is a barrier, or if it has
+/// failed and had deliveries left. The caller ends the job.
 ///
 /// All holders lose the job at this moment, and the responsible one may be down or have no replica. So the others make their
 /// own replicas of the letter, and queue it unless they hear that somebody has.
@@ -89,7 +89,7 @@ pub(super) fn dead_letter_expired(
     out: &mut Effects,
 ) -> bool {
     let job = &store.jobs[index];
-    let is_expected = store.policy(job.queue).dead_expired;
+    let is_expected = store.policy(job.queue).dead_letters_expired(store.jobs.extras_at(index));
     let (is_limited, has_failed) =
         (retry::retry_rules(store, index).max_deliveries > 0, store.failures(index) > 0);
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))

@@ -347,7 +347,8 @@ impl Engine {
     fn query(&self, request: Request<'_>, out: &mut Effects) -> Reply {
         match request {
             Request::Show { id, worker, history } => {
-                let shown = if history { inspect::show_with_history(&self.store, id) } else { self.store.show(id) };
+                let shown =
+                    if history { inspect::show_with_history(&self.store, id) } else { self.store.show(id) };
                 if worker { inspect::with_worker(shown) } else { shown }
             }
             Request::QLen { queue } => inspect::queue_len(&self.store, queue),

@@ -9,7 +9,9 @@ use crate::bus::Notice;
 use crate::bus::internal::{Bid, JobReport, Message};
 use crate::engine::api::effect::{Effects, Image, ImageFields, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::extras::{DELIVERIES, FIRST_DELAY, HISTORY, LAST_ERROR, OWNERSHIP, PROGRESS, TIMEOUTS, TOKEN, Tag};
+use crate::types::extras::{
+    DELIVERIES, FIRST_DELAY, HISTORY, LAST_ERROR, OWNERSHIP, PROGRESS, TIMEOUTS, TOKEN, Tag,
+};
 use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
 
 /// The most jobs in one message.

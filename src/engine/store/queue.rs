@@ -292,8 +292,8 @@ impl Queue {
     }
 
     /// The first waiting job of a group.
-    pub(crate) fn head_of(&self, group: GroupId) -> Option<Head> {
-        self.discipline.as_ref()?.groups.head(group)
+    pub(crate) fn head_of(&self, group: GroupId, is_barrier: bool) -> Option<Head> {
+        self.discipline.as_ref()?.groups.head(group, is_barrier)
     }
 
     /// Takes the first waiting job of a group to another stage.

@@ -6,7 +6,9 @@ use std::ops::Bound;
 use super::Store;
 use super::heap::tree_entry_bytes;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, SPILLED};
+use crate::types::extras::{
+    ATTRIBUTES, BARRIER, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, SPILLED,
+};
 use crate::types::{Ctime, EndReason, Extras, JobId, KeptJob};
 
 /// The longest body that is kept, and the longest name of its queue: with both and a result an outcome still fits into a record.
@@ -81,7 +83,7 @@ impl Store {
         }
         let attributes = extras.get(ATTRIBUTES).unwrap_or_default();
         let mut ordering = Extras::NONE;
-        for (tag, value) in extras.iter().filter(|(tag, _)| [GROUP, PLACE, PRIORITY].contains(tag)) {
+        for (tag, value) in extras.iter().filter(|(tag, _)| [GROUP, PLACE, PRIORITY, BARRIER].contains(tag)) {
             ordering.set(tag, value);
         }
         let kept = KeptJob {

@@ -66,7 +66,7 @@ pub(super) fn options_of(schedule: &Schedule) -> String {
             ("schedule" | "tz" | "queue" | "body", _) => {}
             ("missed", _) if value == b"one" => {}
             ("replication", _) => words.push(word(&value.to_ascii_uppercase())),
-            ("replace", _) => words.push(option),
+            ("replace" | "barrier", _) => words.push(option),
             (_, ExtraKind::Pairs) => words.extend(
                 Pairs::new(value).flat_map(|(name, value)| ["ATTR".to_owned(), word(name), word(value)]),
             ),

@@ -2,6 +2,8 @@
 
 mod admission;
 mod at_most_once;
+mod attempts;
+mod barriers;
 mod batches;
 mod bulk;
 mod chains;

@@ -31,7 +31,7 @@ from .errors import (
     Unsupported,
 )
 from .jobs import End, Job
-from .records import Binding, DeadLetter, Policy, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, Policy, Schedule
 from .tasks import Task, TaskHandle
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
@@ -46,6 +46,7 @@ __all__ = [
     "Disque",
     "DisqueError",
     "End",
+    "FailedAttempt",
     "GiveUp",
     "Job",
     "JobAborted",

@@ -63,6 +63,7 @@ class AddOptions(TypedDict, total=False):
     keep: Duration | None
     priority: int | None
     group: str | None
+    barrier: bool
     max_deliveries: int | None
     backoff: tuple[Duration, Duration] | Duration | str | None
 
@@ -332,6 +333,7 @@ def option_words(
     keep: Duration | None = None,
     priority: int | None = None,
     group: str | None = None,
+    barrier: bool = False,
     max_deliveries: int | None = None,
     backoff: tuple[Duration, Duration] | Duration | str | None = None,
 ) -> list[Word]:
@@ -339,6 +341,7 @@ def option_words(
     words: list[Word] = ["DEDUP", key] if key is not None else []
     words += ["REPLACE"] if replace else []
     words += ["GROUP", group] if group is not None else []
+    words += ["BARRIER"] if barrier else []
     words += ["AT", _instant(at)] if at is not None else []
     for name, value in (("DELAY", delay), ("RETRY", retry), ("TTL", ttl), ("WINDOW", window), ("KEEP", keep)):
         if value is not None:

@@ -12,7 +12,7 @@ from ._core import AddOptions, Core, Duration, add_timeout, duration, millisecon
 from ._nodes import Address
 from ._protocol import Call, Word, to_fields, to_text
 from .errors import CommitUnconfirmed, DisqueError, Loading, ReplyLost, Unreachable
-from .records import Binding, DeadLetter, Missed, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, Missed, Schedule
 
 log = logging.getLogger("disque")
 
@@ -149,6 +149,28 @@ def in_state(core: Core, command: str, queue: str, state: str, find: str | None 
     """ENQUEUE IN or CANCEL IN."""
     words = [command, "IN", queue, "STATE", state, *([] if find is None else ["FIND", find])]
     return int((yield from core.command(words, patience=SCAN_TIMEOUT, exclusive=True)))
+
+
+def history(core: Core, id: str) -> Call[list[FailedAttempt] | None]:
+    """Only the holders of a job know it, so the nodes are asked in turn."""
+    if (shown := (yield from core.command(["SHOW", id, "HISTORY"], repeatable=True))) is None:
+        for node in core.pool.topology.members():
+            try:
+                shown = yield from core.command(["SHOW", id, "HISTORY"], repeatable=True, node=node)
+            except (Loading, ReplyLost, Unreachable) as error:
+                log.warning("one node could not be asked for job %s: %s", id, error)
+            if shown is not None:
+                break
+    return None if shown is None else [_failed_attempt(to_fields(entry)) for entry in to_fields(shown)["history"]]
+
+
+def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:
+    return FailedAttempt(
+        attempt=int(fields["attempt"]),
+        failed_at=datetime.fromtimestamp(int(fields["failed-at"]) / 1000, timezone.utc),
+        cause=to_text(fields["cause"]),
+        reason=None if fields["reason"] is None else to_text(fields["reason"]),
+    )
 
 
 def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:

@@ -22,7 +22,7 @@ from ._results import Then
 from ._supervisor import StopRequests, supervise
 from ._work import POLL, Functions, GiveUp, Snooze, TryAgain, log
 from .jobs import End, Job
-from .records import Binding, DeadLetter, Missed, Policy, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, Missed, Policy, Schedule
 
 __all__ = ["Disque", "GiveUp", "Job", "Snooze", "TryAgain", "Worker"]
 
@@ -224,6 +224,10 @@ class Disque:
     async def bindings(self, topic: str | None = None) -> list[Binding]:
         """QBINDINGS."""
         return await self._run(_features.bindings(self._core, topic))
+
+    async def history(self, id: str) -> list[FailedAttempt] | None:
+        """The first and the last four failures of a job or dead letter, oldest first. None if no reachable node knows it."""
+        return await self._run(_features.history(self._core, id))
 
     async def dead_letters(self, queue: str, *, count: int = 100) -> list[DeadLetter]:
         """The newest jobs that failed in `queue`, from all reachable nodes."""

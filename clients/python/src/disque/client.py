@@ -14,7 +14,7 @@ from ._protocol import Word, to_text
 from ._results import Then
 from ._wire import BlockingWire
 from .jobs import End, Job
-from .records import Binding, DeadLetter, Missed, Policy, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, Missed, Policy, Schedule
 
 if TYPE_CHECKING:
     # In `typing` since Python 3.11.
@@ -65,6 +65,7 @@ class Disque:
         its ID. `replace`: take its place, if no worker has it. `keep`: the nodes remember for so long how it ended; see `wait`.
 
         `priority`: higher numbers go first. `group`: workers do the jobs of a group one after the other, in the order of adding.
+        `barrier`: the job waits until all earlier jobs of its group have ended, even where the queue runs them in parallel.
 
         `max_deliveries` and `backoff` override the queue's policy: the job is dead-lettered after so many failed attempts, and
         waits between them for a delay that doubles within `(first, longest)`.
@@ -236,6 +237,10 @@ class Disque:
     def bindings(self, topic: str | None = None) -> list[Binding]:
         """QBINDINGS."""
         return self._run(_features.bindings(self._core, topic))
+
+    def history(self, id: str) -> list[FailedAttempt] | None:
+        """The first and the last four failures of a job or dead letter, oldest first. None if no reachable node knows it."""
+        return self._run(_features.history(self._core, id))
 
     def dead_letters(self, queue: str, *, count: int = 100) -> list[DeadLetter]:
         """The newest jobs that failed in `queue`, from all reachable nodes."""

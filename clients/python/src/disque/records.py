@@ -48,6 +48,16 @@ class DeadLetter:
     failed_at: datetime
 
 
+@dataclass(frozen=True)
+class FailedAttempt:
+    attempt: int
+    failed_at: datetime
+    #: `nack`, or `timeout` if the lease expired.
+    cause: str
+    #: The line of the worker's reason that says what went wrong, cut to 256 bytes.
+    reason: str | None
+
+
 class Policy(TypedDict, total=False):
     """The fields of QCONF. A duration is seconds, or text with a unit such as `10m`."""
 

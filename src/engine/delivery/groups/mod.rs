@@ -8,6 +8,9 @@
 //!
 //! Both steps wait for the nodes that can be reached. In a strict queue these nodes must be a majority, and so must the holders of
 //! each job: then every vote meets a holder of every earlier job (docs/internals/protocol/jobs.md, "Groups").
+//!
+//! A *barrier* (ADDJOB … BARRIER) is voted on whatever `group-in-flight` says, and one earlier job holds it back. A node looks
+//! only at the first job of the group, and reports the end of its last earlier one, so a vote costs the same for any batch.
 
 pub(crate) mod voter;
 pub(crate) mod votes;
@@ -18,6 +21,10 @@ use crate::engine::api::effect::Effects;
 use crate::engine::replication::{Replicator, quorum};
 use crate::engine::store::Store;
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
+
+/// The `in_flight` of a motion for a barrier: any earlier job holds it back, and no later one. Other jobs need no vote under
+/// this limit.
+const BARRIER_MOTION: u16 = 0;
 
 /// What this node has asked about groups, and what it has been asked.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::votes;
+use super::{BARRIER_MOTION, votes};
 use crate::bus::{Ballot, Counts, GroupWord, Motion, Verdict};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::delivery::Delivery;
@@ -25,11 +25,13 @@ pub(crate) struct Asker {
     node: NodeId,
     token: u64,
     position: Member,
+    /// Whether only earlier jobs count.
+    is_barrier: bool,
     /// How many jobs the node was told of.
     ahead: usize,
 }
 
-/// The nodes that wait for the end of jobs that this node holds, each once for a group.
+/// The nodes that wait for the end of jobs that this node holds, each once for a group's barriers and once for its other jobs.
 pub(crate) type Refused = BTreeMap<GroupId, Vec<Asker>>;
 
 /// The groups in which a lease holds up an earlier job, by the time of the next look. The end of a lease does not change its group.
@@ -53,7 +55,7 @@ impl Delivery {
             Verdict::Taken
         } else {
             ahead = self.jobs_ahead(store, asker, motion);
-            if ahead.len() < usize::from(motion.in_flight) { agree(store, motion) } else { Verdict::Open }
+            if ahead.len() < limit_of(motion) { agree(store, motion) } else { Verdict::Open }
         };
         Ballot { token: motion.token, clock: store.group_clock.get(), verdict, ahead }
     }
@@ -63,23 +65,20 @@ impl Delivery {
         let Some(name) = store.queues.find(&motion.queue) else { return Vec::new() };
         let group = store.jobs.groups().group(name, &motion.group);
         let position = group.position(motion.place, &motion.job);
-        if asker != NodeIndex::MYSELF
-            && let Some(head) = store.queues.queue(name).and_then(|queue| queue.head_of(group))
-            && head.member >= position
-            && matches!(head.stage, Stage::Asked(_) | Stage::Granted(..))
-            && (store.jobs[head.member.job].id != motion.job
-                || store.last_token_of(head.member.job) < motion.token)
-        {
-            // The other node's job may be younger than the answers that this node has collected for its own.
-            votes::set_stage(store, head.member.job, Stage::Ready);
+        let is_barrier = motion.in_flight == BARRIER_MOTION;
+        if asker != NodeIndex::MYSELF {
+            restart_later_vote(store, position, motion, true);
+            if !is_barrier {
+                restart_later_vote(store, position, motion, false);
+            }
         }
-        let ahead = ahead_of(store, position).take(usize::from(motion.in_flight));
+        let ahead = ahead_of(store, position, is_barrier).take(limit_of(motion));
         let ahead: Vec<JobId> = ahead.map(|job| store.jobs[job].id).collect();
         if !ahead.is_empty() {
             let node = store.nodes.id(asker);
             let askers = self.grouping.refused.entry(group).or_default();
-            askers.retain(|asker| asker.node != node);
-            askers.push(Asker { node, token: motion.token, position, ahead: ahead.len() });
+            askers.retain(|asker| (asker.node, asker.is_barrier) != (node, is_barrier));
+            askers.push(Asker { node, token: motion.token, position, is_barrier, ahead: ahead.len() });
             self.watch_leases(store, group);
         }
         ahead
@@ -88,7 +87,7 @@ impl Delivery {
     /// Plans a recheck of a group if a refused node waits for the end of a lease.
     fn watch_leases(&mut self, store: &mut Store, group: GroupId) {
         let mut askers = self.grouping.refused.get(&group).into_iter().flatten();
-        if askers.any(|asker| leased_from(store, asker.position).next().is_some()) {
+        if askers.any(|asker| !asker.is_barrier && leased_from(store, asker.position).next().is_some()) {
             // Whole periods, so that a group has one entry.
             let at = UnixMillis((store.rt.now.0 / RECHECK_EVERY.0 + 1) * RECHECK_EVERY.0);
             self.grouping.rechecks.insert((at, group));
@@ -111,9 +110,9 @@ impl Delivery {
     /// A group has changed: the nodes whose jobs have fewer jobs ahead than they were told shall ask again.
     pub(super) fn tell_the_refused(&mut self, store: &mut Store, group: GroupId, out: &mut Effects) {
         let Some(askers) = self.grouping.refused.remove(&group) else { return };
-        let (waiting, freed): (Vec<Asker>, _) = askers
-            .into_iter()
-            .partition(|asker| ahead_of(store, asker.position).nth(asker.ahead - 1).is_some());
+        let (waiting, freed): (Vec<Asker>, _) = askers.into_iter().partition(|asker| {
+            ahead_of(store, asker.position, asker.is_barrier).nth(asker.ahead - 1).is_some()
+        });
         if !waiting.is_empty() {
             self.grouping.refused.insert(group, waiting);
         }
@@ -124,6 +123,24 @@ impl Delivery {
                 quorum::say_of_groups(store, NodeSet::only(node), &GroupWord::AskAgain { token }, out);
             }
         }
+    }
+}
+
+/// So many jobs ahead hold the job back.
+fn limit_of(motion: &Motion) -> usize {
+    if motion.in_flight == BARRIER_MOTION { 1 } else { motion.in_flight.into() }
+}
+
+/// Another node's job may be younger than the answers that this node has collected for the head of one of the group's lines.
+fn restart_later_vote(store: &mut Store, position: Member, motion: &Motion, of_barrier: bool) {
+    if let Some(queue) = store.queues.queue(position.group.queue)
+        && let Some(head) = queue.head_of(position.group, of_barrier)
+        && head.member >= position
+        && matches!(head.stage, Stage::Asked(_) | Stage::Granted(..))
+        && (store.jobs[head.member.job].id != motion.job
+            || store.last_token_of(head.member.job) < motion.token)
+    {
+        votes::set_stage(store, head.member.job, Stage::Ready);
     }
 }
 
@@ -138,9 +155,10 @@ fn is_taken(store: &mut Store, asker: NodeIndex, id: JobId, out: &mut Effects) -
     is_taken
 }
 
-/// The unfinished jobs before a position, and the later jobs that workers of this node have already.
-fn ahead_of(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {
-    store.jobs.groups().before(position).chain(leased_from(store, position))
+/// The unfinished jobs before a position, and except for a barrier the later jobs that workers of this node have already.
+fn ahead_of(store: &Store, position: Member, is_barrier: bool) -> impl Iterator<Item = JobIndex> {
+    let later = (!is_barrier).then(|| leased_from(store, position));
+    store.jobs.groups().before(position).chain(later.into_iter().flatten())
 }
 
 fn leased_from(store: &Store, position: Member) -> impl Iterator<Item = JobIndex> {

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng as _;
 
-use super::voter;
-use crate::bus::{Ballot, GroupWord, Motion, Verdict};
+use super::{BARRIER_MOTION, voter};
+use crate::bus::{Ballot, Features, GroupWord, Motion, Verdict};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::delivery::Delivery;
@@ -16,7 +16,7 @@ use crate::engine::replication::quorum::{self, QUORUM_TIMEOUT};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::queue::groups::{Head, Stage};
-use crate::types::extras::{GROUP, TOKEN};
+use crate::types::extras::{BARRIER, GROUP, TOKEN};
 use crate::types::{ExpBackoff, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long after the question the answers count. In a strict queue the job goes to a worker within this time, or not at all.
@@ -142,7 +142,8 @@ impl Delivery {
         let job = &store.jobs[index];
         let policy = store.policy(job.queue);
         let is_strict = policy.group_order == GroupOrder::Strict;
-        if policy.group_in_flight == 0
+        let is_barrier = store.jobs.extras_at(index).get(BARRIER).is_some();
+        if (policy.group_in_flight == 0 && !is_barrier)
             || (store.nodes.is_alone() && !is_strict && !voter::is_overtaken_here(store, index))
         {
             store.jobs.set_extra(index, TOKEN, &token.to_le_bytes());
@@ -154,7 +155,12 @@ impl Delivery {
             job: job.id,
             place: store.jobs.member(index).expect("only members of groups are heads").place,
             token,
-            in_flight: policy.group_in_flight,
+            // In an ordered group every job is a barrier, and must also wait for a later job that a worker has.
+            in_flight: if is_barrier && policy.group_in_flight != 1 {
+                BARRIER_MOTION
+            } else {
+                policy.group_in_flight
+            },
             remember: match (is_strict, attempt.is_partial) {
                 (false, _) => Millis(0),
                 (true, false) => SHORT_MEMORY,
@@ -177,7 +183,7 @@ impl Delivery {
         let own = self.vote_on(store, NodeIndex::MYSELF, &motion, out);
         self.count_ballot(store, NodeIndex::MYSELF, own, out);
         if head_with(store, index).is_some_and(|head| !matches!(head.stage, Stage::Refused(_))) {
-            quorum::say_of_groups(store, quorum::voters(store), &GroupWord::AskTurn(motion), out);
+            ask_voters(store, motion, out);
         }
     }
 
@@ -199,7 +205,11 @@ impl Delivery {
         vote.answered.insert(voter);
         vote.ahead.extend(ahead);
         vote.is_overtaken |= verdict == Verdict::Overtaken;
-        let most = usize::from(store.policy(head.member.group.queue).group_in_flight);
+        let most = if head.is_barrier {
+            1
+        } else {
+            usize::from(store.policy(head.member.group.queue).group_in_flight)
+        };
         let doubled = |first: u64| ExpBackoff::new(Millis(first), LONGEST_PAUSE).delay(head.refusals);
         let pause = match verdict {
             // Two nodes may want the same job: chance lets one of them go first.
@@ -282,6 +292,22 @@ impl Delivery {
     }
 }
 
+fn ask_voters(store: &mut Store, motion: Motion, out: &mut Effects) {
+    let mut voters = quorum::voters(store);
+    if motion.in_flight == BARRIER_MOTION {
+        // An older node that has joined since would name no job under this limit.
+        let older = voters.without(store.nodes.those_with(Features::BARRIERS));
+        quorum::say_of_groups(
+            store,
+            older,
+            &GroupWord::AskTurn(Motion { in_flight: 1, ..motion.clone() }),
+            out,
+        );
+        voters = voters.without(older);
+    }
+    quorum::say_of_groups(store, voters, &GroupWord::AskTurn(motion), out);
+}
+
 fn fresh_attempt(store: &Store, renewals: u8) -> Attempt {
     Attempt {
         since: store.rt.now,
@@ -293,7 +319,9 @@ fn fresh_attempt(store: &Store, renewals: u8) -> Attempt {
 /// The head of the job's group, if that is the job.
 fn head_with(store: &Store, job: JobIndex) -> Option<Head> {
     let group = store.jobs.member(job)?.group;
-    store.queues.queue(group.queue)?.head_of(group).filter(|head| head.member.job == job)
+    let queue = store.queues.queue(group.queue)?;
+    let head = |is_barrier| queue.head_of(group, is_barrier).filter(|head| head.member.job == job);
+    head(false).or_else(|| head(true))
 }
 
 /// Takes a job that is the head of its group to another stage.

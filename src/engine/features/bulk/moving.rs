@@ -29,7 +29,9 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
 use crate::engine::store::outcomes::successor_of;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, GROUP, HISTORY, LAST_ERROR, STAYED, STAYS};
+use crate::types::extras::{
+    DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, GROUP, HISTORY, LAST_ERROR, STAYED, STAYS,
+};
 use crate::types::{
     Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
 };

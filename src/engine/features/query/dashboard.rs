@@ -331,7 +331,8 @@ fn has_text(store: &Store, job: &Job, text: &[u8], reads: &BodyReads) -> bool {
         }
     }
     // Commands that select jobs by their error must not match an earlier one.
-    extras.iter().any(|(tag, value)| tag != HISTORY && contains(value, text)) || contains(reads.head(job), text)
+    extras.iter().any(|(tag, value)| tag != HISTORY && contains(value, text))
+        || contains(reads.head(job), text)
 }
 
 fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> {

@@ -3,6 +3,8 @@
 //! Only the first waiting job of a group, its *head*, can be next. A head passes through the [`Stage`]s: the jobs before it end,
 //! a worker wants it, the nodes agree (`delivery/groups/votes.rs`), and the worker gets it.
 //!
+//! The barriers of a group wait in a line of their own, with a head of its own. So they do not hold up later jobs.
+//!
 //! What `audit` checks: each group has its first waiting job as head, and the lists of heads agree with their stages.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +18,7 @@ use crate::engine::store::job_table::groups::{GroupId, Member};
 use crate::engine::store::job_table::member_set::{MEMBER_BYTES, MemberSet};
 use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::types::UnixMillis;
+use crate::types::extras::BARRIER;
 
 /// How far the head of a group has come. The numbers are the tokens of votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +42,35 @@ pub(crate) struct Head {
     pub(crate) stage: Stage,
     /// How often the nodes have refused the job.
     pub(crate) refusals: u8,
+    pub(crate) is_barrier: bool,
     turn: Turn,
 }
 
-/// A group with jobs that wait in the queue.
+impl Head {
+    fn line(&self) -> Line {
+        Line { group: self.member.group, is_barrier: self.is_barrier }
+    }
+
+    /// Whether it is a barrier that no job is known to hold back.
+    fn is_due_barrier(&self) -> bool {
+        self.is_barrier && !matches!(self.stage, Stage::Behind | Stage::Refused(_))
+    }
+}
+
+/// The barriers of a group, or its other jobs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Line {
+    group: GroupId,
+    is_barrier: bool,
+}
+
+impl Line {
+    fn hash(self) -> u32 {
+        self.group.hash()
+    }
+}
+
+/// A line with jobs that wait in the queue.
 struct Waiting {
     head: Head,
     /// The head is one of them.
@@ -61,10 +89,12 @@ struct Stages {
     ready: BTreeSet<(Turn, JobIndex)>,
     granted: BTreeMap<(Turn, JobIndex), UnixMillis>,
     asked: usize,
+    due_barriers: usize,
 }
 
 impl Stages {
     fn insert(&mut self, head: &Head) {
+        self.due_barriers += usize::from(head.is_due_barrier());
         match head.stage {
             Stage::Behind | Stage::Refused(_) => {}
             Stage::Ready => _ = self.ready.insert((head.turn, head.member.job)),
@@ -74,6 +104,7 @@ impl Stages {
     }
 
     fn remove(&mut self, head: &Head) {
+        self.due_barriers -= usize::from(head.is_due_barrier());
         match head.stage {
             Stage::Behind | Stage::Refused(_) => {}
             Stage::Ready => _ = self.ready.remove(&(head.turn, head.member.job)),
@@ -97,6 +128,10 @@ pub(super) struct Groups {
     /// The same jobs by group and place.
     waiting: ShardedTable<Waiting>,
     stages: Stages,
+    /// How many of the jobs are barriers.
+    barriers: usize,
+    /// How many groups have two lines.
+    split_groups: usize,
     /// The last number that a group has drawn to wait for its fair turn.
     last_ticket: u64,
 }
@@ -104,13 +139,13 @@ pub(super) struct Groups {
 impl Groups {
     /// How many groups have waiting jobs.
     pub(super) fn count(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() - self.split_groups
     }
 
     /// How many jobs could go now, or after a vote that has not begun.
     pub(super) fn may_go(&self, rules: Rules) -> usize {
         if rules.group_in_flight == 0 {
-            self.by_age.len() - self.stages.asked
+            self.by_age.len() - self.barriers + self.stages.due_barriers - self.stages.asked
         } else {
             self.stages.ready.len() + self.stages.granted.len()
         }
@@ -130,8 +165,16 @@ impl Groups {
         self.stages.granted.first_key_value().map(|((_, job), until)| (*job, *until))
     }
 
-    pub(super) fn head(&self, group: GroupId) -> Option<Head> {
-        self.waiting.find(group.hash(), is_of(group)).map(|waiting| waiting.head)
+    /// The first waiting barrier of a group, or the first of its other waiting jobs.
+    pub(super) fn head(&self, group: GroupId, is_barrier: bool) -> Option<Head> {
+        if is_barrier && self.barriers == 0 {
+            return None;
+        }
+        self.waiting.find(group.hash(), is_of(Line { group, is_barrier })).map(|waiting| waiting.head)
+    }
+
+    fn has_other_line(&self, line: Line) -> bool {
+        self.head(line.group, !line.is_barrier).is_some()
     }
 
     /// A place at the end of the round in which groups take turns.
@@ -142,13 +185,17 @@ impl Groups {
 
     pub(super) fn push(&mut self, member: Member, rules: Rules, jobs: &mut JobTable) {
         self.by_age.push(jobs, member.job);
-        if let Some(waiting) = self.waiting.find_mut(member.group.hash(), is_of(member.group)) {
+        let line = line_of(member, jobs);
+        self.barriers += usize::from(line.is_barrier);
+        if let Some(waiting) = self.waiting.find_mut(line.hash(), is_of(line)) {
             waiting.members.insert(member.position());
             if member < waiting.head.member {
-                self.follow(member.group, rules, jobs);
+                self.follow_line(line, rules, jobs);
             }
         } else {
-            let head = new_head(member, is_behind(member, rules, jobs), rules, jobs, self.draw_ticket());
+            let head =
+                new_head(member, line, is_behind(member, line, rules, jobs), rules, jobs, self.draw_ticket());
+            self.split_groups += usize::from(self.has_other_line(line));
             self.stages.insert(&head);
             self.waiting.insert(Waiting { head, members: MemberSet::One(member.position()) });
         }
@@ -156,33 +203,49 @@ impl Groups {
 
     pub(super) fn remove(&mut self, member: Member, rules: Rules, jobs: &mut JobTable) {
         self.by_age.remove(jobs, member.job);
-        let waiting = self.waiting.find_mut(member.group.hash(), is_of(member.group));
-        waiting.expect("a job that waits has its group").members.remove(member.position());
-        self.follow(member.group, rules, jobs);
+        let line = if self.barriers == 0 {
+            Line { group: member.group, is_barrier: false }
+        } else {
+            line_of(member, jobs)
+        };
+        self.barriers -= usize::from(line.is_barrier);
+        let waiting = self.waiting.find_mut(line.hash(), is_of(line));
+        waiting.expect("a job that waits has its line").members.remove(member.position());
+        self.follow_line(line, rules, jobs);
     }
 
     /// A group may have another head than before, or other jobs before its head.
     pub(super) fn follow(&mut self, group: GroupId, rules: Rules, jobs: &JobTable) {
-        let Some(waiting) = self.waiting.find_mut(group.hash(), is_of(group)) else { return };
-        let Some(member) = waiting.members.first().map(|first| group.member_at(first)) else {
+        self.follow_line(Line { group, is_barrier: false }, rules, jobs);
+        if self.barriers > 0 {
+            self.follow_line(Line { group, is_barrier: true }, rules, jobs);
+        }
+    }
+
+    fn follow_line(&mut self, line: Line, rules: Rules, jobs: &JobTable) {
+        let Some(waiting) = self.waiting.find_mut(line.hash(), is_of(line)) else { return };
+        let Some(member) = waiting.members.first().map(|first| line.group.member_at(first)) else {
             self.stages.remove(&waiting.head);
-            self.waiting.remove(group.hash(), is_of(group));
+            self.waiting.remove(line.hash(), is_of(line));
+            self.split_groups -= usize::from(self.has_other_line(line));
             return;
         };
-        let is_behind = is_behind(member, rules, jobs);
+        let is_behind = is_behind(member, line, rules, jobs);
         if waiting.head.member != member || (waiting.head.stage == Stage::Behind) != is_behind {
             self.last_ticket += 1;
             self.stages
-                .replace(&mut waiting.head, new_head(member, is_behind, rules, jobs, self.last_ticket));
+                .replace(&mut waiting.head, new_head(member, line, is_behind, rules, jobs, self.last_ticket));
         }
     }
 
     /// The queue has other rules: all groups line up anew, and votes under the old rules do not count.
     pub(super) fn follow_rules(&mut self, rules: Rules, jobs: &JobTable) {
-        let mut firsts: Vec<Member> = self.waiting.iter().map(|waiting| waiting.head.member).collect();
-        firsts.sort_unstable_by_key(|member| jobs[member.job].order());
-        for member in firsts {
-            let head = new_head(member, is_behind(member, rules, jobs), rules, jobs, self.draw_ticket());
+        let mut firsts: Vec<(Member, Line)> =
+            self.waiting.iter().map(|waiting| (waiting.head.member, waiting.head.line())).collect();
+        firsts.sort_unstable_by_key(|(member, _)| jobs[member.job].order());
+        for (member, line) in firsts {
+            let head =
+                new_head(member, line, is_behind(member, line, rules, jobs), rules, jobs, self.draw_ticket());
             self.replace_head(head);
         }
     }
@@ -194,7 +257,7 @@ impl Groups {
     }
 
     fn replace_head(&mut self, head: Head) {
-        let waiting = self.waiting.find_mut(head.member.group.hash(), is_of(head.member.group));
+        let waiting = self.waiting.find_mut(head.line().hash(), is_of(head.line()));
         self.stages.replace(&mut waiting.expect("a head has its group").head, head);
     }
 
@@ -204,10 +267,10 @@ impl Groups {
             return 0;
         }
         // The smallest table has four buckets. Every head may become ready.
-        let heads = (self.count() + 2) * table_entry_bytes::<Waiting>()
-            + tree_bytes::<(Turn, JobIndex)>(self.count());
+        let lines = self.waiting.len();
+        let heads = (lines + 2) * table_entry_bytes::<Waiting>() + tree_bytes::<(Turn, JobIndex)>(lines);
         let granted = tree_bytes::<(Turn, JobIndex, UnixMillis)>(self.stages.granted.len());
-        heads + granted + (self.by_age.len() - self.count()) * MEMBER_BYTES + self.by_age.spare_bytes()
+        heads + granted + (self.by_age.len() - lines) * MEMBER_BYTES + self.by_age.spare_bytes()
     }
 
     pub(super) fn audit(&self, rules: Rules, jobs: &JobTable) -> Result<(), String> {
@@ -218,14 +281,20 @@ impl Groups {
             by_place.extend(members.iter().map(|position| head.member.group.member_at(position)));
             stages.insert(head);
             if members.first() != Some(head.member.position())
-                || (head.stage == Stage::Behind) != is_behind(head.member, rules, jobs)
+                || !members.iter().is_sorted()
+                || (head.stage == Stage::Behind) != is_behind(head.member, head.line(), rules, jobs)
             {
                 return Err(
                     "the head of a group is not its first job, or is kept back without a reason".into()
                 );
             }
         }
-        by_place.sort_by_key(|member| member.group);
+        by_place.sort_unstable();
+        let barriers = by_place.iter().filter(|member| line_of(**member, jobs).is_barrier).count();
+        let groups = by_place.chunk_by(|a, b| a.group == b.group).count();
+        if (barriers, groups) != (self.barriers, self.count()) {
+            return Err("the barriers or the groups are miscounted".into());
+        }
         if !by_age.is_some_and(|by_age| by_age.into_iter().eq(by_place)) {
             return Err("the grouped jobs by age differ from those by place".into());
         }
@@ -236,21 +305,25 @@ impl Groups {
     }
 }
 
-fn is_of(group: GroupId) -> impl Fn(&Waiting) -> bool {
-    move |waiting| waiting.head.member.group == group
+fn line_of(member: Member, jobs: &JobTable) -> Line {
+    Line { group: member.group, is_barrier: jobs.extras_at(member.job).get(BARRIER).is_some() }
 }
 
-fn new_head(member: Member, is_behind: bool, rules: Rules, jobs: &JobTable, ticket: u64) -> Head {
+fn is_of(line: Line) -> impl Fn(&Waiting) -> bool {
+    move |waiting| waiting.head.line() == line
+}
+
+fn new_head(member: Member, line: Line, is_behind: bool, rules: Rules, jobs: &JobTable, ticket: u64) -> Head {
     // A head that is behind becomes ready as a new head, with a new turn.
     let (stage, turn) = match is_behind {
         true => (Stage::Behind, Turn::default()),
         false => (Stage::Ready, rules.turn(jobs, member.job, ticket)),
     };
-    Head { member, stage, refusals: 0, turn }
+    Head { member, stage, refusals: 0, is_barrier: line.is_barrier, turn }
 }
 
-/// Whether as many unfinished jobs stand before this one as workers may have of a group.
-fn is_behind(member: Member, rules: Rules, jobs: &JobTable) -> bool {
-    let last = usize::from(rules.group_in_flight).checked_sub(1);
+/// Whether as many unfinished jobs stand before this one as workers may have of a group. One is enough for a barrier.
+fn is_behind(member: Member, line: Line, rules: Rules, jobs: &JobTable) -> bool {
+    let last = if line.is_barrier { Some(0) } else { usize::from(rules.group_in_flight).checked_sub(1) };
     last.is_some_and(|last| jobs.groups().before(member).nth(last).is_some())
 }
