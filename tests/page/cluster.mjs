@@ -58,8 +58,10 @@ await test('failing jobs show why and since when, and are retried', `${urls[2]}#
   await shows('#jobs .when', /^retry in (59|5\d) min.* \| retry in 1 h 5\d min$/);
   await go('#state=dead');
   await shows('#jobs .about > :not(.since)', "mail | 1 failed attempt | KeyError: 'to'");
+  await shows('#jobs .since', /^first failed \d+ (ms|s|min).* ago$/);
   await shows('#jobs .when', /^dead-lettered \d+ (ms|s|min).* ago$/);
   await click('#jobs .row');
+  await shows('#attempts dt, #attempts div', /^Attempt 1 \| KeyError: 'to' \| 20\d\d-.* UTC, .* ago$/);
   await shows('#detail .facts > *', /Dead-lettered \| 20\d\d-.* UTC, .* ago \|.* First added \| 20\d\d-.* UTC, .* ago/);
   assert.match(await tab.value('document.querySelector("#detail .trace").innerText'), /^Traceback .*\n {2}File .*\n {4}send\(job\)\nKeyError/);
   await click('#detail [data-order=queue]');

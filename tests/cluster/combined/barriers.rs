@@ -2,14 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use disque::bus::Features;
 use disque::types::Millis;
 
 use super::support::{assert_error, cluster, each, pairs, values};
-use crate::net::{Net, Place};
-
-/// The features that version 0.4.0 announces.
-const RELEASE_0_4: Features = Features::from_bits(0x1_14F7);
+use crate::net::{LEGACY, Net, Place};
 
 /// Adds members at all nodes in turn, and returns their IDs.
 fn add_members(net: &mut Net, count: usize, replicate: usize) -> BTreeSet<String> {
@@ -107,7 +103,7 @@ fn a_barrier_is_refused_beside_an_older_node_and_waits_for_one_that_comes_later(
     net.must(2, "ADDJOB q member 1000 REPLICATE 1 GROUP g");
     let member = net.fetch(2, "FROM q");
     net.must(0, "ADDJOB q finish 1000 REPLICATE 1 GROUP g BARRIER");
-    net.turn_old(2, RELEASE_0_4);
+    net.turn_old(2, LEGACY);
     assert_error(&net.say(0, "ADDJOB q b 1000 GROUP h BARRIER"), "ERR A node of the cluster is too old");
     assert_eq!(net.try_fetch(0, "FROM q"), None);
     net.must(2, &format!("ACKJOB {}", member.id));

@@ -254,9 +254,10 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
             with_text(words, "PROGRESS", progress.as_deref())
         }
-        Request::Show { id, worker } => {
+        Request::Show { id, worker, history } => {
             let mut words = on_queue("SHOW", &id_text(*id));
             words.option("WORKER", worker.then_some(""));
+            words.option("HISTORY", history.then_some(""));
             words
         }
         Request::QLen { queue } => on_queue("QLEN", queue),

@@ -296,7 +296,7 @@ impl World {
         } else {
             self.ask(
                 client,
-                Request::Show { id, worker: false },
+                Request::Show { id, worker: false, history: false },
                 id.map_or(Asked::Other, |id| Asked::Show { id }),
             );
         }
@@ -503,7 +503,11 @@ impl World {
         let every = 1 + self.ledger.ids().len() / MAX_SHOWN;
         let ids: Vec<JobId> = self.ledger.ids().iter().copied().step_by(every).collect();
         for id in ids {
-            self.ask(ClientId(u64::MAX), Request::Show { id: Some(id), worker: false }, Asked::Show { id });
+            self.ask(
+                ClientId(u64::MAX),
+                Request::Show { id: Some(id), worker: false, history: false },
+                Asked::Show { id },
+            );
         }
     }
 }

@@ -333,7 +333,7 @@ impl World {
             },
             6 => Request::Dequeue { ids },
             7 => Request::Working { id, lease: None, progress: None },
-            _ => Request::Show { id, worker: false },
+            _ => Request::Show { id, worker: false, history: false },
         };
         self.ask(client, request);
         Ok(())

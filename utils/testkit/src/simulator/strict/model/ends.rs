@@ -250,7 +250,7 @@ impl<'a> Model<'a> {
         let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
         // A job with deliveries left that was delivered in vain gets a dead letter at its expiry.
         let is_cut_short = limit.is_some() && !job.deliveries.is_empty();
-        let expired = (is_cut_short || policy("dead-expired").may_be(&["yes"]))
+        let expired = (is_cut_short || self.is_barrier(job) || policy("dead-expired").may_be(&["yes"]))
             .then(|| job.expires.saturating_sub(SKEW));
         // Its next attempt would fall after its TTL.
         let pause = self.longest_pause(job, by);
@@ -311,7 +311,8 @@ impl<'a> Model<'a> {
                 self.policies.values(&job.queue, "max-deliveries", nack.sent, nack.sent).highest().is_some();
             is_limited && nack.sent + self.shortest_pause(job, nack) > job.expires + SKEW
         });
-        (by_policy && (job.retry > 0 || job.deliveries.is_empty())) || (in_backoff && job.retry > 0)
+        ((by_policy || self.is_barrier(job)) && (job.retry > 0 || job.deliveries.is_empty()))
+            || (in_backoff && job.retry > 0)
     }
 
     /// The accepted NACK that ended the job's last delivery.

@@ -6,6 +6,8 @@
 //! faults. The model never uses the engine's own account of why a job ended.
 
 mod admission;
+mod attempts;
+mod barriers;
 mod deliveries;
 mod ends;
 mod families;
@@ -103,6 +105,8 @@ pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>)
     model.check_deliveries();
     model.check_replicas();
     model.check_flow();
+    model.check_barriers();
+    model.check_attempts();
     model.check_progress();
     model.check_tasks();
     (model.violations.into_inner(), ends)

@@ -1,0 +1,83 @@
+//! SHOW … HISTORY lists failures that happened, each once, and omits none without a cause.
+
+use super::super::history::{Call, Reply};
+use super::{Model, Tracked};
+
+/// The first failure and the last four.
+const MOST_ENTRIES: usize = 5;
+
+impl<'a> Model<'a> {
+    pub(super) fn check_attempts(&self) {
+        for job in self.jobs.iter().filter(|job| !job.has_twin) {
+            for call in job.effective(&["SHOW"]).filter(|call| call.has("HISTORY")) {
+                // An ended job has no history.
+                let is_live = |shown: &&Reply| {
+                    field(shown, "state").and_then(Reply::text).is_some_and(|state| state != "acked")
+                };
+                let Some(shown) = call.reply().filter(is_live) else { continue };
+                let Some(history) = field(shown, "history") else {
+                    self.report(
+                        "history-missing",
+                        call.finished,
+                        &job.body,
+                        format!("SHOW lists no history of {}", job.id),
+                    );
+                    continue;
+                };
+                if let Some(kind) = self.flaw_of(job, call, history.items()) {
+                    self.report(
+                        kind,
+                        call.finished,
+                        &job.body,
+                        format!("{} has the history {history}", job.id),
+                    );
+                }
+            }
+        }
+    }
+
+    fn flaw_of(&self, job: &Tracked<'a>, show: &Call, entries: &[Reply]) -> Option<&'static str> {
+        let is_failure =
+            |nack: &&Call| nack.sent <= show.finished && (!nack.has("NOCOUNT") || nack.has("DEAD"));
+        let with_cause = |cause: &'static str| {
+            entries.iter().filter(move |entry| field(entry, "cause").and_then(Reply::text) == Some(cause))
+        };
+        // A job inherits the failures of the job that it has replaced. NOCOUNT has no effect on an at-most-once job.
+        let mut reasons: Vec<Option<&str>> = self
+            .members(job.family)
+            .flat_map(|job| job.effective(&["NACK"]).filter(move |nack| is_failure(nack) || job.retry == 0))
+            .map(|nack| nack.option("REASON"))
+            .collect();
+        let were_sent = with_cause("nack").all(|entry| {
+            let reason = field(entry, "reason").and_then(Reply::text);
+            reasons.iter().position(|sent| *sent == reason).map(|at| reasons.swap_remove(at)).is_some()
+        });
+        let leases: usize = self
+            .members(job.family)
+            .map(|job| job.deliveries.len() + job.effective(&["WORKING"]).count())
+            .sum();
+        let numbers = entries.iter().map(|entry| match field(entry, "attempt") {
+            Some(Reply::Int(attempt)) => *attempt,
+            _ => 0,
+        });
+        let must_be_known = |nack: &Call| {
+            nack.reply() == Some(&Reply::Int(1))
+                && self.settled(nack) <= show.sent
+                && self.timeline.is_quiet(nack.sent, show.finished)
+        };
+        if entries.len() > MOST_ENTRIES || !std::iter::once(0).chain(numbers).is_sorted_by(|a, b| a < b) {
+            Some("history-out-of-order")
+        } else if !were_sent || with_cause("timeout").count() > leases {
+            Some("failure-invented")
+        } else if entries.is_empty() && job.effective(&["NACK"]).filter(is_failure).any(must_be_known) {
+            Some("history-missing")
+        } else {
+            None
+        }
+    }
+}
+
+/// The value behind a name in a list of names and values.
+fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
+    reply.items().chunks(2).find(|pair| pair[0].text() == Some(name))?.get(1)
+}
