@@ -7,7 +7,7 @@ use super::{Model, Tracked};
 const MOST_ENTRIES: usize = 5;
 
 impl<'a> Model<'a> {
-    pub(super) fn check_attempts(&self) {
+    pub(super) fn check_failure_lists(&self) {
         for job in self.jobs.iter().filter(|job| !job.has_twin) {
             for call in job.effective(&["SHOW"]).filter(|call| call.has("HISTORY")) {
                 // An ended job has no history.

@@ -106,7 +106,7 @@ pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>)
     model.check_replicas();
     model.check_flow();
     model.check_barriers();
-    model.check_attempts();
+    model.check_failure_lists();
     model.check_progress();
     model.check_tasks();
     (model.violations.into_inner(), ends)
