@@ -64,7 +64,7 @@ pub(super) const SHOW: CommandSpec = CommandSpec {
     group: Group::Jobs,
     summary: "Returns this node's state of a job, or null.",
     args: &[ID],
-    options: &[WITH_WORKER, KEY_FORM],
+    options: &[WITH_WORKER, WITH_HISTORY, KEY_FORM],
     runs: Runs::InEngine(parse_show),
     ..CommandSpec::BASE
 };
@@ -97,6 +97,12 @@ const WITH_WORKER: ArgDoc = ArgDoc {
     ..ArgDoc::required("worker", ArgType::Flag, "include the worker that has the job").optional()
 };
 
+const WITH_HISTORY: ArgDoc = ArgDoc {
+    token: Some("HISTORY"),
+    ..ArgDoc::required("history", ArgType::Flag, "include the first and the last four failed attempts")
+        .optional()
+};
+
 /// How a job is named by its key, instead of its ID.
 pub(super) const KEY_FORM: ArgDoc = ArgDoc {
     name: "queue key",
@@ -123,11 +129,12 @@ fn parse_show(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         let (queue, key) = queue_and_key(args);
         return Ok(Request::Key(KeyRequest::Show { queue, key }));
     }
-    let worker = args.len() == 3 && args.at(2).eq_ignore_ascii_case(b"WORKER");
-    if args.len() != 2 && !worker {
+    let has = |option: &[u8]| args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option));
+    let (worker, history) = (has(b"WORKER"), has(b"HISTORY"));
+    if args.len() != 2 + usize::from(worker) + usize::from(history) {
         return Err(CommandError::WrongArity("show"));
     }
-    Ok(Request::Show { id: arguments::job_id(args.at(1))?, worker })
+    Ok(Request::Show { id: arguments::job_id(args.at(1))?, worker, history })
 }
 
 /// The options of ADDJOB with their defaults.
@@ -308,6 +315,15 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
             Ok(())
         },
     ),
+    OptionRow::<AddJobOptions>::flag(
+        "BARRIER",
+        "barrier",
+        "after GROUP: wait until all earlier jobs of the group have ended",
+        |options| {
+            options.extras.set(extras::BARRIER, &1u64.to_le_bytes());
+        },
+    )
+    .yielding_to_pairs(),
     OptionRow::value(
         "DEDUP",
         "key",
@@ -367,7 +383,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
 ];
 
 /// How many options ADDJOB has.
-const OPTIONS: usize = 19;
+const OPTIONS: usize = 20;
 
 /// Reads an option that overrides a field of the queue's policy, as QCONF SET reads that field.
 fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandError> {
@@ -559,10 +575,10 @@ mod tests {
     #[test]
     fn commands_on_single_jobs_check_the_shape_of_ids_first() {
         for (line, expected) in [
-            (format!("SHOW {ID}"), format!("Show {{ id: Some({ID}), worker: false }}")),
-            (format!("SHOW {ID} worker"), format!("Show {{ id: Some({ID}), worker: true }}")),
+            (format!("SHOW {ID}"), format!("Show {{ id: Some({ID}), worker: false, history: false }}")),
+            (format!("SHOW {ID} worker"), format!("Show {{ id: Some({ID}), worker: true, history: false }}")),
             (format!("SHOW {ID} x"), "-ERR wrong number of arguments for 'show' command".to_owned()),
-            (format!("SHOW {UNKNOWABLE_ID}"), "Show { id: None, worker: false }".to_owned()),
+            (format!("SHOW {UNKNOWABLE_ID}"), "Show { id: None, worker: false, history: false }".to_owned()),
             (format!("SHOW {BAD_ID}"), "-BADID Invalid Job ID format.".to_owned()),
             ("SHOW ''".to_owned(), "-BADID Invalid Job ID format.".to_owned()),
             ("SHOW a b".to_owned(), "-ERR wrong number of arguments for 'show' command".to_owned()),

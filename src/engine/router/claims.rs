@@ -36,7 +36,7 @@ fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
         Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
             store.check_node(Purpose::Wait, Cost::NONE)
         }
-        Request::QConf(_) | Request::Pause { .. } | Request::Topic(_) | Request::Cron(_) => {
+        Request::QConf(_) | Request::Pause { .. } | Request::PauseFor { .. } | Request::Topic(_) | Request::Cron(_) => {
             qconf::stored_by(store, request)
                 .map_or(Ok(()), |stored| store.check_node(Purpose::Settings, stored.cost()))
         }
