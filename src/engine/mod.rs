@@ -32,6 +32,7 @@ mod stored;
 mod tests;
 mod view;
 
+#[cfg(not(test))]
 pub use crate::compat::engine::{Control, Effect, Effects, Engine, Input, Outgoing, Refusal, Reply, Request};
 #[doc(hidden)]
 #[cfg(not(test))]
@@ -57,7 +58,6 @@ pub use api::schedule::{
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
 pub(crate) use runtime::effort::Effort;
-#[cfg(not(test))]
 pub(crate) use store::footprint::Footprint;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};

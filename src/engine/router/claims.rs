@@ -36,12 +36,14 @@ fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
         Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_) => {
             store.check_node(Purpose::Wait, Cost::NONE)
         }
-        Request::QConf(_) | Request::Pause { .. } | Request::PauseFor { .. } | Request::Topic(_) | Request::Cron(_) => {
-            qconf::stored_by(store, request)
-                .map_or(Ok(()), |stored| store.check_node(Purpose::Settings, stored.cost()))
-        }
+        Request::QConf(_)
+        | Request::Pause { .. }
+        | Request::PauseFor { .. }
+        | Request::Topic(_)
+        | Request::Cron(_) => qconf::stored_by(store, request)
+            .map_or(Ok(()), |stored| store.check_node(Purpose::Settings, stored.cost())),
         // These reserve when they block.
-        Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(_) => Ok(()),
+        Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
         // A reason or a report is dropped if it has no room.
         Request::Nack { .. } | Request::Working { .. } => Ok(()),
         // A node runs a fixed number of these tasks, and admission reserves their jobs.

@@ -218,7 +218,7 @@ impl Engine {
     /// Goes on with what needed the bodies of a fetch.
     fn resume(&mut self, fetch: Fetch, out: &mut Effects) {
         let Engine { store, replicator, searches, features, .. } = self;
-        let reads = BodyReads::of(fetch.bodies.clone());
+        let reads = BodyReads::of(&fetch.bodies);
         let find = |id: &NodeId| {
             if *id == store.nodes.me() { Some(NodeIndex::MYSELF) } else { store.nodes.find_member(id) }
         };

@@ -11,7 +11,7 @@ use crate::engine::admission::add;
 use crate::engine::admission::unique::Searches;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{ClientId, Control, Input};
-use crate::engine::api::reply::Reply;
+use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::Request;
 use crate::engine::api::settings::EngineSettings;
 use crate::engine::delivery::Delivery;

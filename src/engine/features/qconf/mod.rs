@@ -13,9 +13,9 @@ use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::store::Store;
 use crate::engine::store::memory::meter::Cost;
-use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
 use crate::engine::store::policy::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
+use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
 use crate::types::value::Value as _;
 use crate::types::{Filter, Millis, UnixMillis};
 
@@ -238,7 +238,7 @@ pub(crate) fn stored_by<'a>(store: &Store, request: &Request<'a>) -> Option<Stor
         Request::Pause { queue, change: Some(state), .. } => {
             (*queue, of_values(queue, &[(PolicyField::Pause, state.word().as_bytes().into())]))
         }
-        Request::PauseFor { queue, state, span } => timed_growth(store, queue, *state, *span),
+        Request::PauseFor { queue, state, span } => (*queue, timed_growth(store, queue, *state, *span)),
         Request::QPurge { queue, filter }
             if !relieves(
                 queue,
