@@ -343,8 +343,8 @@ impl Delivery {
 
     /// The coordinator has counted a job against the demand of this node, and the job was over when it arrived.
     pub(crate) fn seek_again(&mut self, store: &mut Store, job: &JobId, out: &mut Effects) {
-        let known = store.jobs.find(job).map(|index| &store.jobs[index]).filter(|job| !job.is_dummy());
-        let Some(name) = known.map(|job| job.queue) else {
+        let queue = store.jobs.find(job).map(|index| store.jobs[index].queue);
+        let Some(name) = queue.filter(|name| *name != QueueId::NONE) else {
             // Its queue is not known any more.
             self.routing.returned.get_or_insert((NodeSet::EMPTY, 0));
             return store.rt.work_by(store.rt.now);
