@@ -44,17 +44,20 @@ impl Store {
 
     /// The same for a job that waits, whatever its place in its queue. False if it must stay here for now.
     pub(crate) fn take_out_of_turn(&mut self, job: JobIndex) -> bool {
-        self.take_out_of_queue(job) && !self.suspend_if_unrecordable(job) && !self.postpone_if_suspect(job)
+        self.take_out_of_queue(job)
+            && !self.suspend_if_unrecordable(job)
+            && !self.set_aside_if_expired(job)
+            && !self.postpone_if_suspect(job)
     }
 
     /// Takes the next job out of its queue.
     #[inline]
     fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         if self.disk_fails || self.queues.sweep.is_some() || self.has_suspect_segments() {
-            self.claim_with_checks(name, taker)
-        } else {
-            self.claim_any(name, taker)
+            return self.claim_with_checks(name, taker);
         }
+        let job = self.claim_any(name, taker)?;
+        if self.set_aside_if_expired(job) { self.claim_with_checks(name, taker) } else { Some(job) }
     }
 
     #[cold]
@@ -69,11 +72,21 @@ impl Store {
                 if suspended == MOST_SUSPENDED_AT_ONCE {
                     break;
                 }
-            } else if !self.postpone_if_suspect(job) {
+            } else if !self.set_aside_if_expired(job) && !self.postpone_if_suspect(job) {
                 return Some(job);
             }
         }
         None
+    }
+
+    /// Timers run late after a stall, or when many are due. An expired job that has left its queue waits for its own.
+    #[inline]
+    fn set_aside_if_expired(&mut self, index: JobIndex) -> bool {
+        let is_expired = self.jobs[index].expires_at <= self.rt.now;
+        if is_expired {
+            self.set_state(index, Phase::Standby);
+        }
+        is_expired
     }
 
     /// A job that has left its queue waits while its body may be unreadable.
