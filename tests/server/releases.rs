@@ -108,8 +108,17 @@ fn has_spilled_bodies(operator: &mut Connection, part: &str) {
 
 #[test]
 fn data_of_b9bbd65_opens_whole_with_its_segments() {
-    assert_eq!(tool(copy_of("b9bbd65").path(), "disque.aof", "").code, Some(0));
-    open("b9bbd65", "--appendonly yes", 24, |server, operator, part| {
+    open_with_segments("b9bbd65");
+}
+
+#[test]
+fn data_of_fe59a12_opens_whole_with_its_segments() {
+    open_with_segments("fe59a12");
+}
+
+fn open_with_segments(commit: &str) {
+    assert_eq!(tool(copy_of(commit).path(), "disque.aof", "").code, Some(0));
+    open(commit, "--appendonly yes", 24, |server, operator, part| {
         assert_eq!(info_number(operator, "spill_bodies"), 10);
         has_extensions(server, operator, part);
         has_spilled_bodies(operator, part);
