@@ -98,13 +98,7 @@ pub(crate) fn admit(
         && source.is_none_or(|source| Some(store.jobs[source].queue) != name)
         && room::check_room(store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.says_more {
-        if origin.obeys_limits() {
-            store.check_memory_for(&job.extras, usage_of(&job, batch))?;
-            store.check_tenants_for_records(&policy, &job, usage_of(&job, batch), source)?;
-        }
-        if source.is_none() {
-            store.charge_tenants(&policy, batch.map_or(1, |batch| batch.jobs));
-        }
+        charge(store, &job, &policy, origin, source, batch)?;
         policy.add_keep(&mut job.extras);
     }
     let queue = name.unwrap_or_else(|| store.queues.intern(job.queue));
@@ -131,6 +125,25 @@ pub(crate) fn admit(
         timeout: job.timeout,
         kept_here: kept_here || (needs_room && !store.nodes.is_leaving()),
     })
+}
+
+/// Checks that the node and the tenants have room for the finished job, and counts it against the tenants' rates.
+fn charge(
+    store: &mut Store,
+    job: &AddJob<'_>,
+    policy: &QueuePolicy,
+    origin: Origin,
+    source: Option<JobIndex>,
+    batch: Option<Usage>,
+) -> Result<(), Refusal> {
+    if origin.obeys_limits() {
+        store.check_memory_for(&job.extras, usage_of(job, batch))?;
+        store.check_tenants_for_records(policy, job, usage_of(job, batch), source)?;
+    }
+    if source.is_none() {
+        store.charge_tenants(policy, batch.map_or(1, |batch| batch.jobs));
+    }
+    Ok(())
 }
 
 #[inline(always)]

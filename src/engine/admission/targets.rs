@@ -96,8 +96,7 @@ pub(super) fn add_targets(
             terms.replicate = terms.replicate.max(bound.replicate.unwrap_or(1)).max(majority);
         }
     }
-    let listed = lists.iter().map(Vec::len).sum();
-    store.rt.effort.add_jobs(listed);
+    store.rt.effort.add_jobs(lists.iter().map(Vec::len).sum());
     // A node of an earlier release may have joined since the bindings were made.
     if !store.can_all_read_targets(targets.len() + ttls.len()) && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);

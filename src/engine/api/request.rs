@@ -2,6 +2,7 @@
 
 pub(crate) mod fenced;
 pub(crate) mod restriction;
+pub(crate) mod scans;
 pub(crate) mod states;
 pub(crate) mod topics;
 
@@ -15,6 +16,7 @@ use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, N
 
 pub use fenced::{Fenced, FencedAct};
 pub use restriction::Restriction;
+pub use scans::{JScan, JScanReply, QScan, ScanBudget};
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{GetByPattern, ReadKept, ReplayJobs, TopicRequest};
 
@@ -513,56 +515,6 @@ pub enum QConf<'a> {
     },
     /// QCONF LIST: all that was set.
     List,
-}
-
-/// How far a scan goes in one call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScanBudget {
-    /// About so many elements; zero or less than that visits little or everything as documented.
-    Count(i64),
-    /// Everything in one call.
-    BusyLoop,
-}
-
-/// The arguments of QSCAN.
-#[derive(Debug)]
-pub struct QScan {
-    /// Where to go on; 0 starts.
-    pub cursor: u64,
-    /// How far.
-    pub budget: ScanBudget,
-    /// Only queues at least this long.
-    pub min_len: Option<i64>,
-    /// Only queues at most this long.
-    pub max_len: Option<i64>,
-    /// Only queues that import at least so many jobs per second.
-    pub import_rate: Option<i64>,
-}
-
-/// The arguments of JSCAN.
-#[derive(Debug)]
-pub struct JScan<'a> {
-    /// Where to go on; 0 starts.
-    pub cursor: u64,
-    /// How far.
-    pub budget: ScanBudget,
-    /// Only jobs of this queue.
-    pub queue: Option<&'a [u8]>,
-    /// Only jobs in these states; empty means all.
-    pub states: JobStates,
-    /// Whether to tell everything about each job, or its ID only.
-    pub reply: JScanReply,
-    /// Only jobs whose attributes pass.
-    pub filter: Option<Box<Filter>>,
-}
-
-/// What JSCAN tells about each job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JScanReply {
-    /// The ID.
-    Id,
-    /// What SHOW tells.
-    All,
 }
 
 /// CLUSTER's subcommands that run in the engine.

@@ -424,7 +424,10 @@ impl Server {
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
             (b"flushall", _) => self.ask_engine(Requester { slot, listing: None }, Request::FlushAll),
-            (b"sleep", 3) => self.debug_sleep(slot, args.at(2)),
+            (b"sleep", 3) => {
+                debug_sleep(args.at(2));
+                self.connections.reply_ok(slot)
+            }
             (b"error", 3) => self.connections.refuse(slot, args.at(2)),
             (b"loadaof", 2) => self.debug_load_aof(slot),
             (b"audit", 2) => match self.engine.audit() {
@@ -464,15 +467,6 @@ impl Server {
                 self.connections.refuse(slot, b"ERR Error trying to load the AOF file. Check server logs.");
             }
         }
-    }
-
-    /// Stops the whole server for a time; text counts as zero.
-    fn debug_sleep(&mut self, slot: u32, seconds: &[u8]) {
-        let seconds: f64 =
-            std::str::from_utf8(seconds).ok().and_then(|text| text.parse().ok()).unwrap_or(0.0);
-        // An absurd time is no time: nobody wants a server that sleeps for ever.
-        std::thread::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
-        self.connections.reply_ok(slot);
     }
 
     fn debug_restart(&mut self, slot: u32, delay: Option<&[u8]>, ending: fn(Millis) -> Ending) {
@@ -549,4 +543,11 @@ impl Server {
     fn update_http_logins(&self, changed: &[Box<[u8]>]) {
         self.http.iter().for_each(|http| http.update_logins(changed, &self.security, &self.config));
     }
+}
+
+/// Stops the whole server for a time; text counts as zero.
+fn debug_sleep(seconds: &[u8]) {
+    let seconds: f64 = std::str::from_utf8(seconds).ok().and_then(|text| text.parse().ok()).unwrap_or(0.0);
+    // An absurd time is no time: nobody wants a server that sleeps for ever.
+    std::thread::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
 }

@@ -173,9 +173,9 @@ fn a_node_that_has_stalled_learns_what_has_ended_before_it_serves_clients() {
     net.run(Millis(60_000));
     let job = net.fetch(1, "FROM q");
     net.must(1, &format!("ACKJOB {}", job.id));
+    net.thaw(0);
     net.control(0, Control::Stalled(Millis(60_000)));
     assert!(net.nodes[0].engine.is_starting());
-    net.thaw(0);
     net.run_until(Millis(900), |net| !net.nodes[0].engine.is_starting()).expect("it catches up");
     assert_eq!(net.say(0, "QLEN q"), ":0");
 }
@@ -191,4 +191,17 @@ fn a_holder_that_cancels_a_job_as_it_fans_out_gets_the_bound_jobs() {
         net.run(Millis(1000));
         assert!(net.waiting("q").into_iter().all(|job| net.holders(&job.id) == 3));
     });
+}
+
+#[test]
+fn a_job_whose_timer_is_late_is_not_delivered_after_its_ttl() {
+    let mut net = cluster(1);
+    net.add_job(0, "ADDJOB q short 1000 TTL 2");
+    let long = net.add_job(0, "ADDJOB q long 1000");
+    net.freeze(0);
+    net.run(Millis(4000));
+    net.thaw(0);
+    assert_eq!(net.fetch(0, "FROM q").id, long);
+    net.run(Millis(100));
+    assert_eq!(net.say(0, "QLEN q"), ":0");
 }
