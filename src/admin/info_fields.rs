@@ -142,7 +142,7 @@ pub(super) const SECTIONS: [Section; 10] = [
             ("spill_cached_reads", "those that the page cache served without waiting"),
             ("spill_pending_reads", "reads that wait for the disk"),
             ("spill_read_errors", "reads that the system refused"),
-            ("spill_corrupt_bodies", "copies of jobs dropped because their bodies were corrupt"),
+            ("spill_corrupt_bodies", "replicas dropped because their bodies were corrupt"),
             ("loading_start_time", "start of loading, in Unix seconds"),
             ("loading_total_bytes", "bytes to load"),
             ("loading_loaded_bytes", "bytes loaded"),

@@ -82,7 +82,9 @@ impl fmt::Display for Damage {
                 write!(f, "{file}: one of the two copies of its header is damaged; the other one is used")
             }
             (at, 0) => write!(f, "{file}: it ends at offset {at}, and its last part is missing"),
-            (at, len) => write!(f, "{file}: {} at offset {at} are no record", counted(*len, "byte", "bytes")),
+            (at, len) => {
+                write!(f, "{file}: {} at offset {at} are not a record", counted(*len, "byte", "bytes"))
+            }
         }
     }
 }
@@ -142,8 +144,8 @@ impl fmt::Display for LoadError {
             ),
             LoadError::Truncated(damage) => write!(
                 f,
-                "Unexpected end of file reading the append only file: {} has {} bytes behind offset {} that are \
-                 no record. Make a backup, then cut it with 'disque-check-aof --fix', or set aof-load-truncated yes",
+                "Unexpected end of file reading the append only file: {} has {} bytes after offset {} that are \
+                 not a record. Make a backup, then cut it with 'disque-check-aof --fix', or set aof-load-truncated yes",
                 damage.file, damage.len, damage.at
             ),
         }

@@ -262,7 +262,7 @@ impl Tally {
     fn note_delivered(&mut self, body: &[u8]) -> Result<(), Fault> {
         let stamp = body.get(..STAMP_LEN).and_then(|stamp| std::str::from_utf8(stamp).ok());
         let due = stamp.and_then(|stamp| u64::from_str_radix(stamp, 16).ok());
-        let due = due.ok_or_else(|| Fault::Malformed("a job of somebody else".to_string()))?;
+        let due = due.ok_or_else(|| Fault::Malformed("a job of another client".to_string()))?;
         self.delivered += 1;
         if due >= WARM_UP.as_nanos() as u64 {
             self.end_to_end.saturating_record(self.now().saturating_sub(due));

@@ -279,7 +279,7 @@ impl Options {
         } else if self.waiting > 0 && !matches!(workload, Workload::Cycle | Workload::Queues { .. }) {
             Some("--waiting is for cycle and queues".to_string())
         } else if self.replicate.is_some() && !matches!(self.peer, Peer::Disque | Peer::Nats | Peer::Null) {
-            Some(format!("{peer} cannot be asked for copies"))
+            Some(format!("{peer} does not support replicas"))
         } else {
             None
         }

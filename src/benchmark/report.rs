@@ -112,7 +112,7 @@ impl Findings {
         self.note("voids", json!(voids));
         if voids > 0 {
             self.warnings.push(format!(
-                "{voids} answers say that nothing was done; is somebody else using the queue? (A few go with --nodes: \
+                "{voids} answers say that nothing was done; is another client using the queue? (A few go with --nodes: \
                  jobs wander between them.)"
             ));
         }

@@ -112,13 +112,13 @@ impl fmt::Display for BusError {
             }
             BusError::Version(version) => write!(f, "version {version} of the protocol"),
             BusError::Distrusted(Distrust::NoSeal) => {
-                f.write_str("a frame that was not sealed with cluster-secret")
+                f.write_str("a frame that was not encrypted with cluster-secret")
             }
             BusError::Distrusted(Distrust::Order) => {
                 f.write_str("a frame that was repeated, or is out of order")
             }
             BusError::Distrusted(Distrust::Seal) => {
-                f.write_str("a frame that was altered, or sealed with another cluster-secret")
+                f.write_str("a frame that was altered, or encrypted with another cluster-secret")
             }
             BusError::UnknownType(number) => write!(f, "a message of the unknown type {number}"),
             BusError::Length { message_type, len } => {

@@ -288,7 +288,7 @@ fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) -> io::Resu
     let lost: u64 = damaged.chain(tails.iter().map(|tail| &tail.len)).sum();
     let jobs = &report.segments.lost;
     if jobs.is_empty() || !damaged_files.is_empty() || !tails.is_empty() {
-        say(terminal, &format!("This will remove {} that are no record", bytes(lost)))?;
+        say(terminal, &format!("This will remove {} that are not a record", bytes(lost)))?;
     }
     if !jobs.is_empty() {
         say(

@@ -52,7 +52,7 @@ impl Report {
             lines.push(format!("DAMAGED: {}", counted(untold, "more place", "more places")));
         }
         for Damage { file, at, len } in &self.found.tails {
-            lines.push(format!("CUT OFF: {file}: {} behind offset {at} are no record", bytes(*len)));
+            lines.push(format!("CUT OFF: {file}: {} after offset {at} are not a record", bytes(*len)));
         }
         for ((file, fault), bodies) in &self.segments.damaged {
             lines.push(format!("DAMAGED: {file}: {} {fault}", counted(*bodies, "body is", "bodies are")));

@@ -157,11 +157,11 @@ impl std::error::Error for Error {}
 /// What helps against a refusal, for the codes whose text does not say so.
 fn remedy(code: &str) -> Option<&'static str> {
     Some(match code {
-        "NOREPL" => "bring nodes back or ask for fewer copies (REPLICATE)",
+        "NOREPL" => "bring nodes back or ask for fewer replicas (REPLICATE)",
         "OOM" => "let workers catch up, add nodes, or raise maxmemory",
         "MAXLEN" => "let workers catch up, or raise MAXLEN",
-        "PAUSED" => "wait until somebody says PAUSE with none",
-        "CANCELLED" => "nobody needs the result any more",
+        "PAUSED" => "wait until the queue is resumed with PAUSE queue none",
+        "CANCELLED" => "the result is no longer needed",
         "STALE" => "leave the job to the worker that has it now",
         "LEAVING" => "add the addresses of other nodes",
         "LOADING" => "wait until the server has read its file",
@@ -178,7 +178,7 @@ mod tests {
         let refused =
             |code: &str| Error::Refused { node: "h:1".into(), code: code.into(), text: format!("{code} no") };
         let text = refused("NOREPL").to_string();
-        assert_eq!(text, "h:1 refused: NOREPL no; bring nodes back or ask for fewer copies (REPLICATE)");
+        assert_eq!(text, "h:1 refused: NOREPL no; bring nodes back or ask for fewer replicas (REPLICATE)");
         assert_eq!(refused("ERR").to_string(), "h:1 refused: ERR no");
         assert!(refused("OOM").is_passing() && !refused("ERR").is_passing());
     }

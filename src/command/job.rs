@@ -63,7 +63,7 @@ pub(super) const SHOW: CommandSpec = CommandSpec {
     flags: Flags::READONLY.and(Flags::FAST),
     group: Group::Jobs,
     summary: "Returns this node's state of a job, or null.",
-    args: &[ID],
+    args: &[ID.optional()],
     options: &[WITH_WORKER, WITH_HISTORY, KEY_FORM],
     runs: Runs::InEngine(parse_show),
     ..CommandSpec::BASE
@@ -186,7 +186,7 @@ impl AddJobOptions {
 static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; OPTIONS + 1] = [
     OptionRow::value(
         "REPLICATE",
-        "copies",
+        "replicas",
         ArgType::Integer,
         "number of replicas; default 3, or fewer in a smaller cluster",
         |options, value| {

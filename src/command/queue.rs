@@ -187,12 +187,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 8] = [
     OptionRow::flag("WITHATTRS", "withattrs", "include attributes", |options| {
         options.with.extras = true;
     }),
-    OptionRow::flag(
-        "WITHTOKEN",
-        "withtoken",
-        "include a fencing token; 0 for jobs without a group",
-        |options| options.with.token = true,
-    ),
+    OptionRow::flag("WITHTOKEN", "withtoken", "include a fencing token", |options| options.with.token = true),
     OptionRow::value(
         "LEASE",
         "duration",

@@ -97,7 +97,12 @@ fn every_row_is_complete() {
         });
         let needed = 1 + documented.sum::<i64>();
         // GETJOB's published arity is lower than what its parser accepts; AUTH's and PAUSE's are not.
-        let arity = if name == "getjob" { 3 } else { spec.arity.number().abs().max(1) };
+        // SHOW needs an ID or a key, so neither is required.
+        let arity = match name {
+            "getjob" => 3,
+            "show" => 1,
+            _ => spec.arity.number().abs().max(1),
+        };
         assert_eq!(needed, arity, "{name}: the required arguments are as many as the arity says");
     }
     let names: BTreeSet<&str> = COMMANDS.iter().map(|spec| spec.name).collect();
@@ -282,7 +287,7 @@ fn the_readme_lists_every_command_once_with_its_syntax() {
     }
     for line in [
         "### Jobs",
-        "| `SHOW id [WORKER] [KEY queue key]` | Returns this node's state of a job, or null. |",
+        "| `SHOW [id] [WORKER] [HISTORY] [KEY queue key]` | Returns this node's state of a job, or null. |",
         "| `HELLO [protocol-version] [AUTH username password] [SETNAME name]` | Lists the cluster's nodes or, with \
          a protocol version, performs the Redis handshake. |",
     ] {

@@ -419,7 +419,7 @@ fn test(rest: &mut &[Word]) -> Result<Test, FilterError> {
         None if operator.is("PREFIX") => Test::Prefix(value(rest, "a value")?),
         None if operator.is("EXISTS") => Test::Exists,
         None if operator.is("IN") => {
-            sign(rest, "(", "an opening parenthesis behind IN")?;
+            sign(rest, "(", "an opening parenthesis after IN")?;
             let mut values = vec![value(rest, "a value")?];
             while rest.first().is_some_and(|word| word.is(",")) {
                 *rest = &rest[1..];
@@ -535,7 +535,7 @@ mod tests {
             ("BODY($.a[0]) = 1", "the filter needs a path such as items.0.price where it says $.a[0]"),
             ("BODY(a.b.c.d.e.f.g.h, i) = 1", "the filter needs a path of at most 8 fields where it says i"),
             ("region = eu AND", "the filter lacks the name of an attribute at its end"),
-            ("region IN eu", "the filter needs an opening parenthesis behind IN where it says eu"),
+            ("region IN eu", "the filter needs an opening parenthesis after IN where it says eu"),
             ("region IN (eu us)", "the filter needs a comma or a closing parenthesis where it says us"),
             ("region = 'eu", "a quote in the filter is not closed"),
         ] {

@@ -118,8 +118,8 @@ def help_and_hints(suite):
     prompt = re.escape(f"{HOST}:{PORT}> ")
     terminal.until(prompt)
     terminal.type("help @jobs\r")
-    shown = terminal.until(r"SHOW id [^\n]*\s+summary: [\s\S]*?" + prompt)
-    for command in ("ACKJOB [id", "ADDJOB queue body ms-timeout [REPLICATE copies]", "DELJOB [id", "JSCAN [cursor]"):
+    shown = terminal.until(r"SHOW \[id\] [^\n]*\s+summary: [\s\S]*?" + prompt)
+    for command in ("ACKJOB [id", "ADDJOB queue body ms-timeout [REPLICATE replicas]", "DELJOB [id", "JSCAN [cursor]"):
         equal(command in shown, True)
     terminal.type("help qlen\r")
     terminal.until(r"QLEN queue \[GLOBAL\]\s+summary: .+\s+since: .+\s+group: queues")

@@ -265,9 +265,9 @@ fn damage_and_tails_are_removed_after_a_yes_and_nothing_else() {
     let (code, text) = dir.check(&["a"], "");
     assert_eq!(code, 1);
     let damaged =
-        format!("DAMAGED: a.1.log: {} bytes at offset {} are no record", places[2] - places[1], places[1]);
+        format!("DAMAGED: a.1.log: {} bytes at offset {} are not a record", places[2] - places[1], places[1]);
     assert!(text.contains(&damaged), "{text}");
-    let cut = format!("CUT OFF: a.1.log: 100 bytes behind offset {} are no record", places[3]);
+    let cut = format!("CUT OFF: a.1.log: 100 bytes after offset {} are not a record", places[3]);
     assert!(text.contains(&cut), "{text}");
     assert_eq!(dir.check(&["--fix", "a"], "n\n").0, 1);
     assert!(dir.get("a.1.log") == bytes);

@@ -160,7 +160,7 @@ fn an_interrupted_drain_says_what_it_waits_for_and_how_to_take_it_back() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(130), "{said}");
     let back = format!("To take it back: disque -h 127.0.0.1 -p {} CLUSTER LEAVING no\n", servers[0].port);
-    assert!(said.contains(" goes on leaving: ") && said.ends_with(&back), "{said}");
+    assert!(said.contains(" is still leaving: ") && said.ends_with(&back), "{said}");
     assert_eq!(servers[0].connect().run("CLUSTER LEAVING"), Value::status("yes"));
 }
 
@@ -367,7 +367,10 @@ fn split_takes_two_clusters_apart_that_met_and_loses_no_job() {
         let (code, output) = cluster(&words);
         producers_go_on.store(false, std::sync::atomic::Ordering::Relaxed);
         assert_eq!(code, Some(0), "{output}");
-        assert!(output.contains("a job that has copies on both sides will be delivered on both"), "{output}");
+        assert!(
+            output.contains("a job that has replicas on both sides will be delivered on both"),
+            "{output}"
+        );
         let (code, output) = cluster(&words);
         assert_eq!(code, Some(1), "{output}");
         assert!(output.contains("are a cluster of their own already"), "{output}");

@@ -24,7 +24,7 @@ fn disque(args: &[&str], server: &Server) -> (Option<i32>, String) {
 #[test]
 fn stuck_says_of_each_queue_why_its_jobs_do_not_go_on() {
     let server = Server::start(&[]);
-    assert_eq!(cluster("stuck", &server), (Some(0), "All jobs go on.\n".to_owned()));
+    assert_eq!(cluster("stuck", &server), (Some(0), "No stuck jobs.\n".to_owned()));
     let (mut worker, mut client) = (server.connect(), server.connect());
     client.run("ADDJOB forgotten a 0");
     client.run("ADDJOB paused a 0");
@@ -42,10 +42,10 @@ fn stuck_says_of_each_queue_why_its_jobs_do_not_go_on() {
     let lines: Vec<&str> = output.lines().collect();
     assert_eq!((code, lines.len()), (Some(1), 4), "{output}");
     assert!(
-        lines[0].starts_with(&format!("abandoned: {abandoned} was given to a worker that is gone.")),
+        lines[0].starts_with(&format!("abandoned: {abandoned} is leased to a disconnected worker.")),
         "{output}"
     );
-    assert!(lines[1].starts_with("failing: 1 job has failed, and the next try follows in "), "{output}");
+    assert!(lines[1].starts_with("failing: 1 job has failed, and the next attempt is in "), "{output}");
     assert!(lines[1].ends_with(". Last error: out-of-paper"), "{output}");
     assert!(lines[2].starts_with("forgotten: 1 job waits, the oldest for "), "{output}");
     assert!(lines[2].contains("no worker asks for this queue"), "{output}");
@@ -57,7 +57,7 @@ fn stuck_says_of_each_queue_why_its_jobs_do_not_go_on() {
 #[test]
 fn failed_shows_dead_letters_and_how_to_try_them_again() {
     let server = Server::start(&[]);
-    assert_eq!(cluster("failed", &server), (Some(0), "No job was given up.\n".to_owned()));
+    assert_eq!(cluster("failed", &server), (Some(0), "No dead letters.\n".to_owned()));
     let mut client = server.connect();
     client.run("QCONF SET sms dead-queue morgue");
     for queue in ["emails", "sms"] {
@@ -74,7 +74,7 @@ fn failed_shows_dead_letters_and_how_to_try_them_again() {
         let error = format!("no-{queue}-today");
         assert_eq!([words[0], words[2], words[3], words[5]], [queue, "1", "rejected", &error], "{output}");
     }
-    let advice = format!("1 dead letter. To try them again: disque -h 127.0.0.1 -p {} MOVE", server.port);
+    let advice = format!("1 dead letter. To redrive them: disque -h 127.0.0.1 -p {} MOVE", server.port);
     assert_eq!(
         lines[3..],
         [format!("emails.dead: {advice} emails.dead"), format!("morgue: {advice} morgue")]
@@ -112,7 +112,7 @@ fn a_worker_keeps_its_long_job_while_it_does_many_others() {
         let id = fetch(&mut worker, "quick");
         worker.run(&format!("ACKJOB {id}"));
     }
-    assert_eq!(cluster("stuck", &server), (Some(0), "All jobs go on.\n".to_owned()));
+    assert_eq!(cluster("stuck", &server), (Some(0), "No stuck jobs.\n".to_owned()));
     assert!(disque(&["SHOW", &slow, "WORKER"], &server).1.contains("\nworker-name\nhost:42\n"));
 }
 

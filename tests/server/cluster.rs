@@ -255,7 +255,7 @@ fn a_node_that_was_killed_is_found_again_at_another_port() {
     let logs = nodes[0].log() + &nodes[2].log();
     for said in [
         " does not answer since ",
-        "; jobs that ask for 3 copies or more are refused",
+        "; jobs that need 3 replicas or more are refused",
         " answers again after ",
     ] {
         assert!(logs.contains(said), "{said}: {logs}");

@@ -58,7 +58,7 @@ fn the_command_that_redrives_dead_letters_can_be_pasted_into_a_shell() {
         let job = text(&run(&mut client, &[b"ADDJOB", name, b"x", b"0"]));
         assert_eq!(client.run(&format!("NACK {job} DEAD")), Value::Int(1));
     }
-    hints(&server, "failed", "To try them again: ").iter().for_each(|hint| drop(shell(hint)));
+    hints(&server, "failed", "To redrive them: ").iter().for_each(|hint| drop(shell(hint)));
     wait_until("all jobs are back", || {
         NAMES.iter().all(|name| run(&mut client, &[b"QLEN", name]) == Value::Int(1))
     });

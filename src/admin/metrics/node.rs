@@ -245,7 +245,7 @@ pub(super) const FAMILIES: &[Family] = &[
         "Reads that the system refused.",
         |source, out| out.int(spill(source).read_errors)),
     family!(Counter "disque_spill_corrupt_bodies_total" [""]
-        "Copies of jobs dropped because their bodies were corrupt.",
+        "Replicas dropped because their bodies were corrupt.",
         |source, out| out.int(spill(source).corrupt_bodies)),
 ];
 

@@ -54,7 +54,7 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
     }
     let gone = at.map(|at| nodes.swap_remove(at));
     if nodes.is_empty() {
-        return Err(Fault::Refused(format!("{which} is alone: there is nobody to forget it")));
+        return Err(Fault::Refused(format!("{which} is alone: there is no other node to forget it")));
     }
     match gone {
         Some(mut gone) => {
@@ -87,7 +87,7 @@ fn empty(cluster: &Cluster, node: &mut Node, again: &str) -> Result<(), Fault> {
     let undo = super::hint::for_shell(node.address(), &[b"CLUSTER", b"LEAVING", b"no"]);
     let result = wait_until_empty(cluster, node);
     let state = format!(
-        "{name} goes on leaving: it gives its jobs to the others and keeps no new ones.\nTo wait again: {again}\n\
+        "{name} is still leaving: it gives its jobs to the others and keeps no new ones.\nTo wait again: {again}\n\
          To take it back: {undo}"
     );
     result.map_err(|fault| match fault {
@@ -157,7 +157,7 @@ fn obstacle(node: &Node, jobs: u64) -> String {
             node::removal(node.address(), &member.id)
         ),
         _ if node.number("jobs_wait_repl") == jobs => {
-            "Their producers wait for copies on other nodes".to_string()
+            "Their producers wait for replicas on other nodes".to_string()
         }
         _ if held_jobs(node) + node.number("jobs_wait_repl") + node.number("jobs_acked") == 0 => {
             "It runs a REPLAY (see REPLAY queue STATE), or the others are too short of memory for its results"

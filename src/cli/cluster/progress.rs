@@ -36,7 +36,7 @@ pub(super) fn wait(
         line.show(&missing)?;
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             line.end()?;
-            return Err(Fault::Late(format!("Gave up waiting (--wait says how long): {missing}")));
+            return Err(Fault::Late(format!("Timed out (--wait says how long): {missing}")));
         }
         if !pace.wait() {
             line.end()?;

@@ -63,8 +63,8 @@ fn announce(first: &[Node], second: &[Node]) -> Result<bool, Fault> {
     let mut stdout = io::stdout();
     writeln!(
         stdout,
-        "{} and {} part. No job is lost, but a job that has copies on both sides will be delivered on both.\n\
-         The nodes hold {}, copies included. To avoid double deliveries, stop producers and let workers empty the queues first.",
+        "{} and {} part. No job is lost, but a job that has replicas on both sides will be delivered on both.\n\
+         The nodes hold {}, replicas included. To avoid double deliveries, stop producers and let workers empty the queues first.",
         counted(first.len(), "node", "nodes"),
         counted(second.len(), "other", "others"),
         counted(jobs, "job", "jobs"),

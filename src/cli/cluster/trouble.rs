@@ -26,7 +26,7 @@ const LETTERS_SHOWN: usize = 20;
 const ERROR_SHOWN: usize = 60;
 
 const LETTERS: Shape<6> = Shape {
-    header: ["queue", "since", "deliveries", "reason", "letter", "last error"],
+    header: ["queue", "since", "deliveries", "reason", "dead letter", "last error"],
     text_columns: 6,
     dispensable: &[2, 3, 1],
 };
@@ -58,7 +58,7 @@ pub(super) fn stuck(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
         found.iter().try_for_each(|finding| writeln!(stdout, "{}: {}", finding.queue, finding.why))?;
         unreachable(&missing, &mut stdout)?;
         if found.is_empty() && missing.is_empty() {
-            writeln!(stdout, "All jobs go on.")?;
+            writeln!(stdout, "No stuck jobs.")?;
         }
     }
     Ok(if found.is_empty() && missing.is_empty() { Exit::Success } else { Exit::Refused })
@@ -101,11 +101,11 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
         for (queue, letters) in &counts {
             let redrive = hint::for_shell(nodes[0].address(), &[b"MOVE", queue]);
             let (queue, letters) = (shown_name(queue), counted(*letters, "dead letter", "dead letters"));
-            writeln!(stdout, "{queue}: {letters}. To try them again: {redrive}")?;
+            writeln!(stdout, "{queue}: {letters}. To redrive them: {redrive}")?;
         }
         unreachable(&missing, &mut stdout)?;
         if counts.is_empty() && missing.is_empty() {
-            writeln!(stdout, "No job was given up.")?;
+            writeln!(stdout, "No dead letters.")?;
         }
     }
     Ok(if counts.is_empty() && missing.is_empty() { Exit::Success } else { Exit::Refused })
@@ -229,7 +229,7 @@ fn failing_jobs(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Faul
         let next = span(next.unwrap_or_default().div_ceil(1000));
         found.push(Finding {
             queue,
-            why: format!("{failed} failed, and the next try follows in {next}{said}"),
+            why: format!("{failed} failed, and the next attempt is in {next}{said}"),
         });
     }
     Ok(())
@@ -239,7 +239,7 @@ fn failing_jobs(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Faul
 fn jobs_without_copies(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
     for (queue, Tally { ids, .. }) in tally(nodes, "wait-repl")? {
         let jobs = counted(ids.len(), "job lacks", "jobs lack");
-        let why = format!("{jobs} copies on other nodes. disque --cluster check says which nodes are away");
+        let why = format!("{jobs} replicas on other nodes. disque --cluster check says which nodes are down");
         found.push(Finding { queue, why });
     }
     Ok(())
@@ -260,7 +260,7 @@ fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fa
         let why = if number(&shown, "in-flight") == 0 {
             continue;
         } else if worker.is_empty() {
-            format!("{id} was given to a worker that is gone. It comes back in {back}")
+            format!("{id} is leased to a disconnected worker. It is requeued in {back}")
         } else if had_for >= LONG {
             let name = if name.is_empty() { name } else { format!(" ({name})") };
             format!("{id} has been with the worker at {worker}{name} for {}", span(had_for))

@@ -17,12 +17,12 @@ use crate::types::counted;
 const QUEUES_SHOWN: usize = 15;
 
 const NODES: Shape<10> = Shape {
-    header: ["node", "id", "state", "jobs", "queued", "memory", "clients", "waiting", "commands/s", "links"],
+    header: ["node", "id", "state", "jobs", "queued", "memory", "clients", "blocked", "commands/s", "links"],
     text_columns: 3,
     dispensable: &[1, 9, 4, 6, 8, 7, 5, 3],
 };
 const QUEUES: Shape<10> = Shape {
-    header: ["queue", "paused", "jobs", "in-flight", "in/s", "out/s", "oldest", "waiting", "dead", "nodes"],
+    header: ["queue", "paused", "jobs", "in-flight", "in/s", "out/s", "oldest", "blocked", "dead", "nodes"],
     text_columns: 2,
     dispensable: &[9, 7, 3, 1, 6, 8, 4, 5],
 };

@@ -28,7 +28,7 @@ pub(super) fn run(cluster: Cluster, queue: &[u8], pace: &mut Pace, as_json: bool
                 writeln!(
                     stdout,
                     "{:>10} {:>10} {:>10} {:>10} {:>8} {:>8} {:>7}  faults",
-                    "jobs", "in-flight", "in/s", "out/s", "oldest", "waiting", "nodes"
+                    "jobs", "in-flight", "in/s", "out/s", "oldest", "blocked", "nodes"
                 )?;
             }
             writeln!(stdout, "{}", line(&total, &view))?;
@@ -50,7 +50,7 @@ fn line(total: &Total, view: &View) -> String {
     }
     faults.extend(total.held_by.map(|cause| format!("held by {cause}")));
     if total.dead > 0 {
-        faults.push(format!("{} given up", counted(total.dead, "job", "jobs")));
+        faults.push(format!("{} dead-lettered", counted(total.dead, "job", "jobs")));
     }
     let lost = view.places.iter().filter(|place| place.fault.is_some());
     faults.extend(lost.map(|place| format!("{} unreachable", place.address)));

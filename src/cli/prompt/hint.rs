@@ -33,7 +33,7 @@ pub(in crate::cli) fn advice(docs: &Docs, words: &[Vec<u8>]) -> Option<String> {
         }
         Ok(rest) => {
             let missing = rest.first().filter(|argument| !argument.starts_with('['))?;
-            Some(format!("behind {} there must be {missing}. {takes}", shown(words.last()?)))
+            Some(format!("{} must be followed by {missing}. {takes}", shown(words.last()?)))
         }
     }
 }
@@ -151,8 +151,8 @@ mod tests {
             advice("addjob q b 0 rety 5"),
             format!("'rety' is not expected there. Did you mean RETRY? {takes}")
         );
-        assert_eq!(advice("addjob q b 0 retry"), format!("behind 'retry' there must be seconds. {takes}"));
-        assert_eq!(advice("addjob q"), format!("behind 'q' there must be job. {takes}"));
+        assert_eq!(advice("addjob q b 0 retry"), format!("'retry' must be followed by seconds. {takes}"));
+        assert_eq!(advice("addjob q"), format!("'q' must be followed by job. {takes}"));
         assert!(advice("getjob q").starts_with("'q' is not expected there. GETJOB takes: "));
         assert_eq!(advice("adjob q b 0"), "did you mean ADDJOB?");
         assert_eq!((advice("addjob q b 0"), advice("nonsense")), (String::new(), String::new()));

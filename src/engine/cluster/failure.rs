@@ -133,7 +133,7 @@ impl Cluster {
         } else {
             tracing::warn!(
                 "this node is no member of the cluster: others answer, but do not call back; it takes no jobs. \
-                They have no room for it, were told to forget it, or cannot reach its port for nodes, {}",
+                They have a full node table, were told to forget it, or cannot reach its port for nodes, {}",
                 turn.settings.bus_port
             );
         }
@@ -151,10 +151,11 @@ impl Cluster {
     fn consequence(&self) -> String {
         let (copies, size) = (u64::from(self.table.reachable().len()) + 1, self.size());
         match copies {
-            1 => "; no other node can be reached, and jobs that ask for 2 copies or more are refused"
-                .to_owned(),
+            1 => {
+                "; no other node can be reached, and jobs that need 2 replicas or more are refused".to_owned()
+            }
             copies if copies < size.min(limits::DEFAULT_REPLICATE_MAX.into()) => {
-                format!("; jobs that ask for {} copies or more are refused", copies + 1)
+                format!("; jobs that need {} replicas or more are refused", copies + 1)
             }
             _ => String::new(),
         }
@@ -253,7 +254,10 @@ impl Cluster {
             return;
         }
         let id = row.id;
-        tracing::warn!("node {} is failing: most nodes cannot reach it; its jobs get new copies", row.name());
+        tracing::warn!(
+            "node {} has failed: most nodes cannot reach it; its jobs get new replicas",
+            row.name()
+        );
         self.set_fail(node);
         self.send_all(self.table.linked(), &Message::Fail { node: id }, turn.out);
     }
@@ -280,11 +284,11 @@ impl Cluster {
         let owes = row.ping_sent.is_some();
         if answers && !row.pfail {
             let (name, by) = (row.name(), self.table[sender].name());
-            tracing::info!("node {name} answers, although node {by} says that it is failing");
+            tracing::info!("node {name} answers, although node {by} says that it has failed");
             self.take_report(sender, node, true, turn);
         } else {
             let (name, by) = (row.name(), self.table[sender].name());
-            tracing::warn!("node {name} is failing, says node {by}; its jobs get new copies");
+            tracing::warn!("node {name} has failed, says node {by}; its jobs get new replicas");
             self.set_fail(node);
         }
         if !owes {

@@ -333,7 +333,8 @@ impl Cluster {
         let row = &self.table[node];
         if row.leaving != header.leaving {
             self.table.update(node, |row| row.leaving = header.leaving);
-            let does = if header.leaving { "is leaving, and gets no more copies" } else { "stays after all" };
+            let does =
+                if header.leaving { "is leaving, and gets no more replicas" } else { "is no longer leaving" };
             tracing::info!("node {} {does}", self.table[node].name());
             if !header.leaving {
                 // It stays, and can take the copies that it had given up.

@@ -70,7 +70,7 @@ impl Cluster {
     ) -> Result<(), Refusal> {
         if self.table.is_full() {
             if self.complaints.table_full.is_due(turn.now) {
-                tracing::warn!(ip = %address.ip, port = address.port, "no room in the node table for another node");
+                tracing::warn!(ip = %address.ip, port = address.port, "the node table is full; another node cannot join");
             }
             return Err(Refusal::TooManyNodes);
         }
@@ -193,7 +193,7 @@ impl Cluster {
             None => match self.table.insert(Node::new(id, Standing::Stranger, None, now)) {
                 Some(row) => row,
                 None => {
-                    tracing::warn!(node = %id, "no room in the node table for another node");
+                    tracing::warn!(node = %id, "the node table is full; another node cannot join");
                     self.drop_handshake(at, turn);
                     return false;
                 }

@@ -131,7 +131,7 @@ impl Cluster {
                 continue;
             }
             if table.insert(loaded(line, now)).is_none() {
-                tracing::error!(node = %line.id, "no room in the node table for this node of the last run");
+                tracing::error!(node = %line.id, "the node table is full; a node of the last run is left out");
             }
         }
         let is_new = table.is_alone() && conf.forgotten.is_empty();

@@ -37,7 +37,7 @@ impl Replicator {
             job = %id,
             segment = at.segment,
             other_holders = others.len(),
-            "a spilled body is corrupt; this node drops its copy of the job"
+            "a spilled body is corrupt; this node drops its replica"
         );
         let then = match store.jobs[index].phase {
             Phase::Replicating => self.end_waiting(store, index),

@@ -409,7 +409,7 @@ impl Peers {
         let least = peers.min_by_key(|(_, link)| (!unproved(link), link.last_input));
         let spare = least.filter(|(_, link)| unproved(link) || now.since(link.last_input) > silence);
         let Some((slot, _)) = spare else { return false };
-        self.lose(slot, registry, "silent for long or a stranger, and others want to connect");
+        self.lose(slot, registry, "idle or a non-member, and others want to connect");
         true
     }
 }

@@ -279,7 +279,7 @@ impl Server {
     /// Changes the users in the engine, and takes them from there as after a change on another node.
     fn submit_users(&mut self, change: UsersChange) -> Result<(), String> {
         if !self.engine.stored().has_room_for_users(&change.set) {
-            return Err("There is no room for more users, whose rules may take 4 MB in all".to_owned());
+            return Err("The limit is reached for users, whose rules may take 4 MB in all".to_owned());
         }
         let changes = !change.set.is_empty() || !change.removed.is_empty();
         if changes && !self.engine.is_alone() && !self.peers.is_closed() {

@@ -126,7 +126,7 @@ impl Form {
             ("range", _) => "1s..2s".into(),
             ("state", _) => "delayed".into(),
             ("cursor", _) => "0".into(),
-            ("ms-timeout" | "copies" | "time", _) => "1".into(),
+            ("ms-timeout" | "replicas" | "time", _) => "1".into(),
             (_, ArgType::Integer) => "1000".into(),
             (_, ArgType::Duration) => "1h".into(),
             _ if let Some((first, _)) = name.split_once('|') => first.into(),

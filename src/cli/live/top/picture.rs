@@ -66,7 +66,7 @@ fn node(place: &Place) -> NodeRow {
             count("jobs_active"),
             memory,
             aof,
-            format!("{} ({} waiting)", count("connected_clients"), count("blocked_clients")),
+            format!("{} ({} blocked)", count("connected_clients"), count("blocked_clients")),
             rate(place.rate("total_commands_processed")),
             last.map_or("-".to_string(), |sample| format!("{}/{}", sample.links.0, sample.links.1)),
         ],

@@ -31,7 +31,7 @@ enum Sort {
 const SORTS: [Sort; 8] =
     [Sort::Name, Sort::Jobs, Sort::InFlight, Sort::In, Sort::Out, Sort::Oldest, Sort::Waiting, Sort::Dead];
 const QUEUE_HEADER: [&str; 11] =
-    ["Queue", "Jobs", "Flight", "In/s", "Out/s", "Oldest", "Waiting", "Dead", "Nodes", "Groups", "Held by"];
+    ["Queue", "Jobs", "Flight", "In/s", "Out/s", "Oldest", "Blocked", "Dead", "Nodes", "Groups", "Held by"];
 /// The columns that go, in this order, where the terminal is too narrow for all.
 const DISPENSABLE_OF_QUEUES: [usize; 9] = [8, 9, 10, 6, 2, 5, 7, 3, 4];
 const DISPENSABLE_OF_NODES: [usize; 9] = [1, 7, 5, 8, 4, 9, 10, 6, 3];

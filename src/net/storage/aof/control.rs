@@ -131,7 +131,7 @@ impl Storage {
             return Err(AofError::Load(LoadError::Io { file: names.base(number), failure }));
         }
         self.note_known_files(engine, config);
-        tracing::info!("append-only file written anew, with all that this node holds");
+        tracing::info!("append-only file rewritten with all that this node holds");
         Ok(())
     }
 
@@ -162,7 +162,7 @@ impl Storage {
         let Some(file) = &mut self.aof.file else { return true };
         tracing::info!(
             seconds = moved / 1000,
-            "the clock was set; the append-only file is written anew with its times"
+            "the clock was set; the append-only file is rewritten with its times"
         );
         file.rewrites.ask();
         true

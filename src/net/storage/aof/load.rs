@@ -128,8 +128,8 @@ impl Load {
         if summary.damage_count > 0 {
             tracing::error!(
                 places = summary.damage_count,
-                "jobs of this node may be missing; other nodes are asked for those of which they hold copies, and \
-                 BGREWRITEAOF writes the file anew without the damage"
+                "jobs of this node may be missing; other nodes are asked for those of which they hold replicas, and \
+                 BGREWRITEAOF rewrites the file without the damage"
             );
         }
         if summary.unknown > 0 {

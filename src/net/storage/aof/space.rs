@@ -128,9 +128,9 @@ impl OpenFile {
             (false, true) => tracing::warn!(
                 free = size_text(usage.disk.free),
                 reserve = size_text(usage.reserve()),
-                "the disk is nearly full; new jobs are refused until there is room"
+                "the disk is nearly full; new jobs are refused until there is free space"
             ),
-            (true, false) => tracing::info!("the disk has room again, new jobs are accepted"),
+            (true, false) => tracing::info!("the disk has free space again, new jobs are accepted"),
             _ => {}
         }
         (self.space.level, self.space.reserve) = (level, usage.reserve());
