@@ -14,9 +14,9 @@ fn the_overview_pages_stay_within_their_word_limits() {
 }
 
 #[test]
-fn all_pages_together_stay_within_60_000_words() {
+fn all_pages_together_stay_within_55_000_words() {
     let mut pages: Vec<(usize, String)> = pages::all().into_iter().map(|page| (words(&page), page)).collect();
     let total: usize = pages.iter().map(|(words, _)| words).sum();
     pages.sort_by(|a, b| b.cmp(a));
-    assert!(total <= 60_000, "the pages have {total} words; the longest are {:?}", &pages[..10]);
+    assert!(total <= 55_000, "the pages have {total} words; the longest are {:?}", &pages[..10]);
 }

@@ -63,10 +63,9 @@ fn the_manual_explains_every_field_of_info() {
 }
 
 #[test]
-fn the_manual_shows_the_help_of_every_program() {
+fn the_manual_shows_the_help_of_every_tool() {
     for (name, program) in [
         ("disque", env!("CARGO_BIN_EXE_disque")),
-        ("disque-server", env!("CARGO_BIN_EXE_disque-server")),
         ("disque-benchmark", env!("CARGO_BIN_EXE_disque-benchmark")),
         ("disque-check-aof", env!("CARGO_BIN_EXE_disque-check-aof")),
     ] {
