@@ -182,7 +182,7 @@ class Delivery:
 
 def _log_failure(job: Job, error: BaseException) -> None:
     if isinstance(error, GiveUp):
-        log.error("job %s of %s is given up: %s", job.id, job.queue, error)
+        log.error("job %s of %s is dead-lettered: %s", job.id, job.queue, error)
     elif isinstance(error, JobAborted):
         log.warning("job %s of %s was aborted: %s", job.id, job.queue, error.reason)
     elif not isinstance(error, TryAgain):
