@@ -42,6 +42,12 @@ const FAN_OUT_TOO_LARGE: &str = "OOM The AOF records for the queues bound to thi
                                  send smaller or fewer jobs, or bind fewer queues";
 const IS_REPLAYING: &str =
     "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
+const OWNER_UNANSWERED: &str =
+    "STALE The node that has the job did not answer; the command may have taken effect";
+const PERMIT_IN_TRANSACTION: &str =
+    "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI";
+const TOO_MANY_HANDSHAKES: &str =
+    "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
@@ -96,20 +102,14 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         }
         Refusal::ForgetMyself => "ERR I tried hard but I can't forget myself...",
         Refusal::TooManyNodes => TOO_MANY_NODES,
-        Refusal::TooManyHandshakes => {
-            "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer"
-        }
+        Refusal::TooManyHandshakes => TOO_MANY_HANDSHAKES,
         Refusal::UnknownNode(id) => return owned(format!("ERR Unknown node {id}")),
         Refusal::ReplyTooLarge => "ERR The reply would exceed maxmemory-clients; ask for less at once",
         Refusal::RecordsTooLarge => RECORDS_TOO_LARGE,
         Refusal::FanOutTooLarge => FAN_OUT_TOO_LARGE,
         Refusal::IsReplaying => IS_REPLAYING,
-        Refusal::OwnerUnanswered => {
-            "STALE The node that has the job did not answer; the command may have taken effect"
-        }
-        Refusal::PermitInTransaction => {
-            "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI"
-        }
+        Refusal::OwnerUnanswered => OWNER_UNANSWERED,
+        Refusal::PermitInTransaction => PERMIT_IN_TRANSACTION,
         Refusal::MemberTooOld => MEMBER_TOO_OLD,
         Refusal::BodyBeingRead => "ERR A spilled body is being read for the filter of a binding, try later",
         Refusal::RetainedUnanswered(nodes) => return retained_unanswered(nodes),

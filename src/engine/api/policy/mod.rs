@@ -119,7 +119,7 @@ fields! {
     /// Default `TTL`.
     Ttl = "ttl", ttl: Span32 = Span32::new(limits::DEFAULT_TTL), check some_time;
 
-    /// Default `REPLICATE`. `default` is 3, or the number of nodes if fewer.
+    /// Default `REPLICATE`. `default` is 3, or the number of nodes if fewer; with `retry 0` it is 1.
     Replicate = "replicate", replicate: Option<u16> = None, check at_least_one_copy;
 
     /// Minimum and maximum of the exponential [backoff](../guides/retries-and-dead-letters.md), such as `10s..1h`.
