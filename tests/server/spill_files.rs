@@ -53,14 +53,18 @@ fn no_replica_is_dropped_while_no_node_can_read_its_segments() {
     nodes.iter().for_each(|node| push_out(&mut node.connect(), "filler"));
     let paths: Vec<_> = dirs.iter().flat_map(|dir| segments(dir.path())).collect();
     paths.iter().for_each(|path| fs::rename(path, path.with_extension("away")).expect("it exists"));
-    // Each failed delivery is repeated after a second, so the fault has lasted for some when the last one fails.
-    let mut failed_deliveries = 0;
+    // The first node reads each body again after a second, so the fault lasts for some.
+    let mut rounds = 0;
     wait_until("the jobs are tried again and again", || {
         for node in nodes {
-            failed_deliveries += usize::from(ask(node, "GETJOB NOHANG FROM q").is_none());
+            ask(node, "GETJOB NOHANG FROM q");
             ids.iter().for_each(|id| assert_eq!(ask(node, &format!("SHOW {id}")), None));
         }
-        failed_deliveries >= 4 * ids.len()
+        rounds += 1;
+        // Each SHOW fails a read too.
+        let errors: u64 =
+            nodes.iter().map(|node| info_number(&mut node.connect(), "spill_read_errors")).sum();
+        errors >= (rounds * nodes.len() as u64 + 4) * ids.len() as u64
     });
     paths.iter().for_each(|path| fs::rename(path.with_extension("away"), path).expect("it exists"));
     assert_eq!(work(&first, "q", 5), (10_000..10_005).collect());
@@ -94,7 +98,8 @@ fn a_running_node_waits_for_a_segment_that_is_cut_short_or_exchanged() {
     cut(&path, 100);
     assert_eq!(ask(&server, "QPEEK q 1"), None);
     fs::rename(&away, &path).expect("it exists");
-    assert_eq!(take(&mut client, "q", 1500), Vec::from_iter(10_000..11_500));
+    // Other jobs pass those of the segment until it has been read again.
+    assert_eq!(work(&server, "q", 1500), (10_000..11_500).collect());
 }
 
 #[test]

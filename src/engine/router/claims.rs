@@ -40,8 +40,12 @@ fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
         | Request::Pause { .. }
         | Request::PauseFor { .. }
         | Request::Topic(_)
-        | Request::Cron(_) => qconf::stored_by(store, request)
-            .map_or(Ok(()), |stored| store.check_node(Purpose::Settings, stored.cost())),
+        | Request::Cron(_) => qconf::stored_by(store, request).map_or(Ok(()), |stored| {
+            let is_map_full = !store.queues.policies.has_room_for(stored.bytes);
+            store
+                .check_node(Purpose::Settings, stored.cost())
+                .map_err(|refusal| if is_map_full { Refusal::PoliciesFull } else { refusal })
+        }),
         // These reserve when they block.
         Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
         // A reason or a report is dropped if it has no room.
