@@ -184,6 +184,12 @@ impl Timeline {
         self.during(from, to).any(|entry| !entry.kind.is_routine() && entry.affects(nodes))
     }
 
+    /// The nodes whose process had ended before this time, and not started again.
+    pub fn stopped(&self, at: u64) -> Nodes {
+        let stops = self.entries.iter().filter(|entry| entry.kind.is_crash() || entry.kind == Kind::Restart);
+        stops.filter(|entry| entry.from < at && at < entry.until).fold(0, |nodes, entry| nodes | entry.nodes)
+    }
+
     /// How many of these nodes lost data.
     pub fn data_losses(&self, nodes: Nodes, from: u64, to: u64) -> u32 {
         self.during(from, to).filter(|entry| entry.loses_data && entry.affects(nodes)).count() as u32

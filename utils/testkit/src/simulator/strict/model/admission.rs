@@ -236,9 +236,15 @@ impl<'a> Model<'a> {
         let Some(job) = self.with_key(family).find(|job| family.id == Some(&job.id)) else { return };
         let other = self.family(job);
         // results.md: THEN "is idempotent on any node for ten minutes".
+        let is_first_attempt = |first: &Family<'_>| {
+            first.source == Source::Chain
+                && first.call().word(1) == family.call().word(1)
+                && first.sent < family.sent
+                && first.id == family.id
+        };
         if family.source == Source::Chain
-            && other.source == Source::Chain
-            && family.call().word(1) == other.call().word(1)
+            && (other.source == Source::Chain && family.call().word(1) == other.call().word(1)
+                || self.families.iter().any(is_first_attempt))
         {
             return;
         }

@@ -521,6 +521,8 @@ impl<'a> Model<'a> {
                 {
                     true
                 }
+                // "With `dead-expired`, a holder that missed the acknowledgement can leave a needless one", or the fan-out.
+                Origin::DeadLetter if source.gone() >= source.expires && self.is_distributed(source) => true,
                 _ => is_finished || (at != u64::MAX && source.gone() > self.timeline.settled(at) + SECOND),
             }
         })

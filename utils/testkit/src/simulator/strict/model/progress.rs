@@ -1,7 +1,7 @@
 //! Progress: a worker that asks, and a job that it may take, do not coexist for long (docs/guarantees.md, "Progress").
 
 use super::super::disruption::{Disruption, Kind};
-use super::super::history::{Call, ms};
+use super::super::history::{Call, Sample, ms};
 use super::super::scenario::Nodes;
 use super::super::{MS, SECOND};
 use super::{Model, Tracked, names};
@@ -31,7 +31,9 @@ impl<'a> Model<'a> {
     /// From when to when the job waited for a worker, whether or not its node lasted.
     fn waiting_times(&self, job: &Tracked<'a>) -> Vec<(u64, u64)> {
         let mut times: Vec<(u64, u64)> = Vec::new();
-        for from in job.samples.iter().filter(|sample| sample.queued != 0).map(|sample| sample.at) {
+        // The census shows a stopped node as it was when it stopped.
+        let is_queued = |sample: &&Sample| sample.queued & !self.timeline.stopped(sample.at) != 0;
+        for from in job.samples.iter().filter(is_queued).map(|sample| sample.at) {
             if times.last().is_some_and(|(_, to)| from <= *to) {
                 continue;
             }
