@@ -190,7 +190,7 @@ pub(super) const SECTIONS: [Section; 10] = [
         fields: &[
             ("cluster_bus_port", "bus port, or 0"),
             ("cluster_known_nodes", "known nodes, including this one and handshakes"),
-            ("cluster_reachable_nodes", "other nodes that can accept a replica"),
+            ("cluster_reachable_nodes", "other nodes that have not failed and are not leaving"),
             ("cluster_size", "members, including this node and failed ones"),
             ("cluster_state", "`ok`, or `fail` if the cluster rejects this node"),
             ("cluster_translated_nodes", "members that connect through NAT"),

@@ -98,6 +98,8 @@ impl Features {
     pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
     /// Knows barriers, timed pauses, `overflow drop-expiring`, and filters with OR, parentheses or BODY.
     pub(crate) const QUEUE_CONTROLS: Features = Features(1 << 20);
+    /// Takes no replicas for now: it is short of memory or disk space.
+    pub(crate) const FULL: Features = Features(1 << 21);
     /// What this version announces in any case.
     pub const OURS: Features = Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20);
     /// All that this version knows.

@@ -52,6 +52,8 @@ fn stuck_says_of_each_queue_why_its_jobs_do_not_go_on() {
     assert!(lines[3].ends_with("the queue is paused. To let them go: PAUSE paused none BCAST"), "{output}");
     client.run("PAUSE paused none BCAST");
     assert!(!cluster("stuck", &server).1.contains("is paused"), "the advice helps");
+    client.run("PAUSE pau* out FOR 1h");
+    assert!(cluster("stuck", &server).1.contains("To let them go: PAUSE 'pau*' none BCAST"));
 }
 
 #[test]

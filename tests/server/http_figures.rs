@@ -100,11 +100,24 @@ fn a_node_that_cannot_replicate_is_ready_for_workers_only() {
         || matches!(client.run("ADDJOB q x 100"), Value::Error(why) if why.starts_with(b"NOREPL Not enough")),
     );
     let answer = node.get("/health/ready");
-    let why = "too few nodes are reachable to replicate a job (default-replicate-min)\n";
+    let why = "too few nodes are reachable to replicate a job (default-replicate-min), or they are full\n";
     assert_eq!((answer.code, answer.body.as_str()), (503, why));
     assert_eq!(node.get("/health/ready?exclude=memory").code, 200);
     client.run("CONFIG SET default-replicate-min 1");
     assert_eq!(node.get("/health/ready").code, 200);
+}
+
+#[test]
+fn a_node_is_not_ready_while_the_others_are_full_or_have_been_killed() {
+    let [node, other] = Http::cluster(&["--cluster-node-timeout", "600000"]);
+    let is_ready = || node.get("/health/ready").code == 200;
+    wait_until("it is ready", is_ready);
+    other.server.connect().run("CONFIG SET maxmemory 1");
+    wait_until("it knows that the other is full", || !is_ready());
+    other.server.connect().run("CONFIG SET maxmemory 1gb");
+    wait_until("it knows that the other has room", is_ready);
+    drop(other);
+    wait_until("it knows that the other is gone", || !is_ready());
 }
 
 #[test]

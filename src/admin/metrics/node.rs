@@ -149,7 +149,7 @@ pub(super) const FAMILIES: &[Family] = &[
         "Leaving nodes, including this one.",
         |source, out| out.int(source.nodes.leaving)),
     family!(Gauge "disque_cluster_reachable_nodes" [""]
-        "Other nodes that can accept a replica.",
+        "Other nodes that have not failed and are not leaving.",
         |source, out| out.int(source.info.cluster.reachable_nodes)),
     family!(Gauge "disque_cluster_size" [""]
         "Members, including this node and failed ones.",

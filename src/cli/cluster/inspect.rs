@@ -20,6 +20,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     nodes.iter().for_each(|node| views(node, &nodes, &mut faults));
     faults.extend(nodes.iter().filter_map(refused));
     faults.extend(nodes.iter().filter_map(unmet_seeds));
+    faults.extend(all_full(&nodes));
     clocks(&mut nodes, &mut faults)?;
     let mut stdout = io::stdout().lock();
     if cluster.json {
@@ -119,6 +120,16 @@ fn refused(node: &Node) -> Option<String> {
             node.name(),
             node.bus_port()
         )
+    })
+}
+
+/// A cluster in which no node takes replicas.
+fn all_full(nodes: &[Node]) -> Option<String> {
+    let is_full = |node: &Node| (1..=node.number("used_memory") / 3 * 4).contains(&node.number("maxmemory"));
+    (nodes.len() > 1 && nodes.iter().all(is_full)).then(|| {
+        "every node uses over 75% of maxmemory and takes no replicas, so ADDJOB returns NOREPL. Add workers or \
+         nodes, or raise maxmemory"
+            .to_owned()
     })
 }
 

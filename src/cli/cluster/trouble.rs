@@ -165,9 +165,10 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
         let wait = if sum.jobs == 1 { "waits" } else { "wait" };
         let jobs = format!("{} {wait}", counted(sum.jobs, "job", "jobs"));
         let oldest = span(sum.oldest);
+        let paused_name = if sum.paused { paused_name(nodes, &name) } else { Vec::new() };
         let command = |words: &[&[u8]]| hint::for_prompt(nodes[0].address(), words);
         let why = if sum.paused {
-            let resume = command(&[b"PAUSE", &name, b"none", b"BCAST"]);
+            let resume = command(&[b"PAUSE", &paused_name, b"none", b"BCAST"]);
             format!("{jobs}, since the queue is paused. To let them go: {resume}")
         } else if sum.is_held_by_limits && sum.oldest >= LONG {
             let limits = command(&[b"QCONF", b"GET", &name, b"rate", b"in-flight"]);
@@ -326,6 +327,16 @@ fn age(job: &Reply) -> u64 {
 fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     let pairs = reply.pairs()?;
     pairs.into_iter().find(|(key, _)| key.bytes() == Some(name.as_bytes())).map(|(_, value)| value)
+}
+
+/// The name to resume for a paused queue. Only its own pattern ends a timed pause, whereas the queue's name overrides any other.
+fn paused_name(nodes: &mut [Node], queue: &[u8]) -> Vec<u8> {
+    let reply = nodes[0].ask(&[b"QCONF", &b"GET"[..], queue, b"pause"]);
+    let source =
+        reply.ok().and_then(|reply| Some(reply.elements()?.first()?.elements()?.get(2)?.bytes()?.to_vec()));
+    let timed = source.as_deref().and_then(|source| source.strip_prefix(b"paused until "));
+    let name = timed.and_then(|rest| rest.splitn(2, |byte| *byte == b' ').nth(1));
+    name.unwrap_or(queue).to_vec()
 }
 
 /// A field that is a number; 0 if there is none.

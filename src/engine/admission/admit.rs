@@ -9,6 +9,7 @@ use super::origin::Origin;
 use super::targets::Content;
 use super::{room, targets};
 use crate::bus::Features;
+use crate::bus::Features;
 use crate::engine::api::body::JobBody;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
@@ -171,11 +172,12 @@ pub(crate) fn validate(store: &Store, job: &AddJob<'_>) -> Result<(), Refusal> {
     if terms.retry.is_zero() && policy.is_topic() { Err(Refusal::TopicAtMostOnce) } else { Ok(()) }
 }
 
-/// Whether a job with the default replication would be refused for lack of reachable nodes.
+/// Whether a job with the default replication would be refused, at once or by its timeout, for lack of nodes that take a replica.
 pub(crate) fn lacks_nodes(store: &Store) -> bool {
-    let replicate = store.nodes.default_replicate();
-    let fewest = replicate.min(store.rt.settings.default_replicate_min);
-    check_copies(store, fewest.into(), Replication::Sync, create::keeps_no_copies(store, replicate)).is_err()
+    let (nodes, fewest) = (&store.nodes, store.rt.settings.default_replicate_min);
+    let unable = nodes.exited(store.rt.now).union(nodes.those_with(Features::FULL));
+    let replicas = nodes.reachable().without(unable).len() + u32::from(!nodes.is_leaving());
+    replicas < u32::from(nodes.default_replicate().min(fewest))
 }
 
 /// Whether such a job would be delivered once at the most.

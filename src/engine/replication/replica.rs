@@ -239,13 +239,14 @@ fn is_requested(store: &Store, sender: NodeIndex, image: &JobImage<'_>) -> bool 
 #[inline]
 pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<QueueId>) -> bool {
     // A dead letter takes the place of its job, and so needs no more memory.
-    let (level, is_letter) = (store.memory_level(), image.extras.get(DEAD_LETTER).is_some());
+    let takes_letter = || {
+        image.extras.get(DEAD_LETTER).is_some()
+            && store.memory_level() <= MemoryLevel::High
+            && !store.disk_fails
+    };
     // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
     let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);
-    let has_room = level < MemoryLevel::High || (level == MemoryLevel::High && is_letter);
-    !store.disk_fails
-        && has_room
-        && (!store.is_disk_low || is_letter)
+    (store.has_room_for_replicas() || takes_letter())
         && !store.nodes.is_leaving()
         && image.expires_at > store.rt.now
         && !(store.policy_by_name(name, &image.queue).pause.input && is_new())

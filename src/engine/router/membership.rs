@@ -103,7 +103,8 @@ impl Engine {
     /// What the driver writes into the header of every frame that it sends.
     pub fn header(&self) -> Header {
         let features = if self.store.has_file() { Features::ALL } else { Features::OURS };
-        self.store.nodes.header(&self.store.rt.settings, features)
+        let state = if self.store.has_room_for_replicas() { Features::NONE } else { Features::FULL };
+        self.store.nodes.header(&self.store.rt.settings, features.and(state))
     }
 
     /// What CLUSTER INFO tells.

@@ -218,6 +218,12 @@ impl Store {
         unchecked_sum(all.map(|ids| ids.bytes()))
     }
 
+    /// Whether memory and disk allow for the replicas of new jobs.
+    #[inline]
+    pub(crate) fn has_room_for_replicas(&self) -> bool {
+        self.memory_level() < MemoryLevel::High && !self.disk_fails && !self.is_disk_low
+    }
+
     /// How much of `maxmemory` is in use.
     pub(crate) fn memory_level(&self) -> MemoryLevel {
         let max = self.rt.settings.maxmemory;

@@ -106,7 +106,9 @@ fn why_not_ready(condition: &Condition) -> String {
     }
     // The other reasons explain more, and most of them bring this one with them.
     if condition.lacks_nodes && why.is_empty() {
-        why.push_str("too few nodes are reachable to replicate a job (default-replicate-min)\n");
+        why.push_str(
+            "too few nodes are reachable to replicate a job (default-replicate-min), or they are full\n",
+        );
     }
     why
 }

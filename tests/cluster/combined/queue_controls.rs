@@ -121,3 +121,17 @@ fn a_move_by_body_takes_the_matches_of_all_nodes_in_several_pieces() {
     assert_eq!(net.bodies("r").len(), 6);
     assert_eq!([0, 1, 2].map(|place| net.say(place, "QLEN q")), [":7"; 3]);
 }
+
+#[test]
+fn a_short_pause_does_not_replace_a_long_one_that_another_node_has_just_set() {
+    each([(0, 1), (1, 0)], |(long, short)| {
+        let mut net = cluster(3);
+        net.tell(long, "PAUSE q out FOR 1h");
+        net.tell(short, "PAUSE q out FOR 1s");
+        net.run(Millis(3000));
+        assert_eq!(pauses(&mut net, "q"), ["+out"; 3]);
+        net.must(2, "PAUSE q none");
+        net.run(Millis(100));
+        assert_eq!(pauses(&mut net, "q"), ["+none"; 3]);
+    });
+}

@@ -158,22 +158,23 @@ pub(crate) fn pause_for(
     if !policies.has_urgent_room_for(timed_growth(store, name, state, span)) {
         return Reply::Refused(Refusal::PoliciesFull);
     }
-    let fields = timed_pause_fields(state).filter(|field| policies.pause_end(name, field) < Some(end));
-    let values = fields.map(|field| (field.into(), Some(end.show().into()))).collect();
+    let fields = timed_pause_fields(state, store.nodes.me())
+        .filter(|field| policies.pause_end(name, field) < Some(end));
+    let values = fields.map(|field| (field, Some(end.show().into()))).collect();
     store.change_policy(name, values, out);
     Reply::Pause(store.queues.policies.told(name).pause)
 }
 
 fn timed_growth(store: &Store, name: &[u8], state: PauseState, span: Millis) -> usize {
     let end = (store.rt.now + span).show();
-    timed_pause_fields(state).map(|field| store.queues.policies.growth(name, field, &end)).sum()
+    timed_pause_fields(state, store.nodes.me())
+        .map(|field| store.queues.policies.growth(name, &field, &end))
+        .sum()
 }
 
 /// The deletions that end the timed pauses of a name.
 fn end_of_timed_pauses(store: &Store, name: &[u8]) -> Vec<FieldValue> {
-    let fields = timed_pause_fields(PauseState { input: true, output: true });
-    let set = fields.filter(|field| store.queues.policies.pause_end(name, field).is_some());
-    set.map(|field| (field.into(), None)).collect()
+    store.queues.policies.timed_pauses_of(name).into_iter().map(|field| (field, None)).collect()
 }
 
 /// Whether these values may be set. A queue can always be resumed. A full map still takes pauses, and changes of existing values.

@@ -83,7 +83,8 @@ export function pauseWords(queue, nodes) {
 
 /** What else keeps waiting jobs from workers. */
 function holdupWords(queue) {
-  const groups = `${count(queue.groups)} ${queue.groups === 1 ? 'group' : 'groups'}`;
+  // Each node counts the groups of its own jobs.
+  const groups = queue.groups === 1 ? '1 group' : `up to ${count(queue.groups)} groups`;
   const behind = queue.behind_groups > 0 ? `, ${count(queue.behind_groups)} blocked by earlier jobs` : '';
   return [queue.groups > 0 && groups + behind, queue.over_limits > 0 && 'throttled', queue.ended.distributed > 0 && 'topic'].filter(Boolean);
 }

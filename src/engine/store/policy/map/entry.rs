@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::ops::Bound;
 use std::sync::OnceLock;
 
 use super::QueuePolicy;
@@ -57,6 +58,14 @@ impl Entry {
 
     pub(super) fn value(&self, field: &[u8]) -> Option<&[u8]> {
         self.fields.get(field)?.value.as_deref()
+    }
+
+    /// The fields that begin so and have a value.
+    pub(super) fn values_from(&self, start: &'static [u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let fields = self.fields.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        fields
+            .take_while(move |(field, _)| field.starts_with(start))
+            .filter_map(|(field, register)| Some((&**field, register.value.as_deref()?)))
     }
 
     /// Returns the register that it replaces. `is_exact` tells a queue's entry from a pattern's.

@@ -1,6 +1,6 @@
-//! `PAUSE … FOR`: one register for each direction of a name, whose value is the end time.
+//! `PAUSE … FOR`: one register for each direction of a name and each node, whose value is the end time.
 //!
-//! A timed pause holds while its register has a value, on top of the `pause` field. So its end never resumes a queue that an
+//! A node sets only its own registers, so a short pause cannot replace a longer one that another node has just set. A timed pause holds while its register has a value, on top of the `pause` field. So its end never resumes a queue that an
 //! operator has paused. At the end time each node replaces the value by the same tombstone, whose stamp follows from the value's.
 //! That needs no message, and cannot win over a pause that another node has set meanwhile.
 
@@ -10,21 +10,23 @@ use super::entry::{Entry, Register};
 use super::{Name, PolicyMap, set_member};
 use crate::engine::api::request::PauseState;
 use crate::types::value::Value as _;
-use crate::types::{HybridClock, PolicyRow, Stamp, UnixMillis};
+use crate::types::{HybridClock, NodeId, PolicyRow, Stamp, UnixMillis};
 
-const INPUT: &[u8] = b"paused-in-until";
-const OUTPUT: &[u8] = b"paused-out-until";
+/// What the fields begin with. The start of a node's ID follows.
+const INPUT: &[u8] = b"paused-in-until:";
+const OUTPUT: &[u8] = b"paused-out-until:";
 
 /// End time, name and field of each timed pause.
 pub(super) type PauseEnds = BTreeSet<(UnixMillis, Name, Name)>;
 
 pub(crate) fn is_of_timed_pause(field: &[u8]) -> bool {
-    field == INPUT || field == OUTPUT
+    field.starts_with(INPUT) || field.starts_with(OUTPUT)
 }
 
-/// The fields of these directions.
-pub(crate) fn timed_pause_fields(state: PauseState) -> impl Iterator<Item = &'static [u8]> {
-    state.input.then_some(INPUT).into_iter().chain(state.output.then_some(OUTPUT))
+/// A node's fields for these directions.
+pub(crate) fn timed_pause_fields(state: PauseState, node: NodeId) -> impl Iterator<Item = Name> {
+    let directions = state.input.then_some(INPUT).into_iter().chain(state.output.then_some(OUTPUT));
+    directions.map(move |direction| [direction, &node.text()[..8]].concat().into())
 }
 
 /// A value that cannot be read has ended long ago.
@@ -35,7 +37,8 @@ fn end_of(value: &[u8]) -> UnixMillis {
 impl Entry {
     /// Adds its timed pauses to a state. Returns the end of the last one.
     pub(super) fn apply_timed_pauses(&self, state: &mut PauseState) -> Option<UnixMillis> {
-        let [input, output] = [INPUT, OUTPUT].map(|field| self.value(field).map(end_of));
+        let [input, output] =
+            [INPUT, OUTPUT].map(|start| self.values_from(start).map(|(_, value)| end_of(value)).max());
         state.input |= input.is_some();
         state.output |= output.is_some();
         input.max(output)
@@ -46,6 +49,16 @@ impl PolicyMap {
     /// The end of a timed pause of exactly this name.
     pub(crate) fn pause_end(&self, name: &[u8], field: &[u8]) -> Option<UnixMillis> {
         self.value(name, field).map(end_of)
+    }
+
+    /// The fields of the timed pauses of exactly this name, whichever node has set them.
+    pub(crate) fn timed_pauses_of(&self, name: &[u8]) -> Vec<Name> {
+        let Some(entry) = self.entry(name) else { return Vec::new() };
+        [INPUT, OUTPUT]
+            .into_iter()
+            .flat_map(|start| entry.values_from(start))
+            .map(|(field, _)| field.into())
+            .collect()
     }
 
     pub(crate) fn next_pause_end(&self) -> Option<UnixMillis> {
