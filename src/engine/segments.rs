@@ -7,11 +7,12 @@
 //! 3. It deletes an unused segment only when the records so far are durable and no read needs it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::api::spill::SpillLimits;
 use super::store::Store;
 use super::store::footprint::Footprint;
-use crate::aof::Unmoved;
+use crate::aof::{NewSegment, Unmoved};
 use crate::types::{SegmentKey, SpillFacts, SpilledBody, UnixMillis};
 
 /// What the engine knows of segments.
@@ -29,11 +30,11 @@ impl<'a> Segments<'a> {
         self.0.memory.segments.header_only()
     }
 
-    /// The last body that is referred to in each segment. Visits all jobs if there are segments.
+    /// The last body that is referred to in each segment, for each of its keys. Visits all jobs if there are segments.
     pub(crate) fn last_bodies(self) -> impl Iterator<Item = SpilledBody> + use<> {
         let mut last = BTreeMap::new();
         for at in self.0.spilled_bodies().take(self.0.memory.segments.totals().bodies as usize) {
-            last.entry(at.segment).and_modify(|known| *known = at.max(*known)).or_insert(at);
+            last.entry((at.segment, at.key)).and_modify(|known| *known = at.max(*known)).or_insert(at);
         }
         last.into_values()
     }
@@ -60,6 +61,11 @@ impl<'a> Segments<'a> {
 
     pub(crate) fn contains(self, number: u32) -> bool {
         self.0.memory.segments.contains(number)
+    }
+
+    /// Whether jobs take nearly all of `maxmemory`.
+    pub(crate) fn is_memory_short(self) -> bool {
+        self.0.is_short_of_memory()
     }
 
     /// Whether new jobs should wait for the disk.
@@ -136,6 +142,11 @@ impl SegmentsMut<'_> {
     /// Before loading: the jobs that records place in this segment have ended.
     pub(crate) fn set_emptied(self, number: u32, key: SegmentKey) {
         self.0.memory.segments.set_emptied(number, key);
+    }
+
+    /// Between restored records: the next segment to write. The driver answers with `set_written`, and asks again.
+    pub(crate) fn spill_while_loading(self) -> Option<Arc<NewSegment>> {
+        self.0.spill_while_loading()
     }
 
     /// What `SpillInput::Written` does.

@@ -74,6 +74,7 @@ mod spill;
 mod spill_faults;
 mod spill_files;
 mod spill_filters;
+mod spill_loading;
 mod startup;
 mod stored_files;
 mod tenant_guides;

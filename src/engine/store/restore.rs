@@ -149,6 +149,7 @@ impl Store {
         self.restore_flags(index, flags, queued);
         self.hold_group_places(index);
         self.share_restored_body(index);
+        self.note_job_body(index);
         self.restoring.set_queued(index, queued);
     }
 

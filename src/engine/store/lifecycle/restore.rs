@@ -46,8 +46,8 @@ impl Store {
         self.release_parked(index);
         self.set_state(index, Phase::Ended);
         self.jobs[index].set_end_reason(None);
-        if self.jobs[index].body.spilled().is_some() {
-            // Its segment may be gone.
+        if self.jobs[index].body.spilled().is_some() || self.has_begun_to_spill() {
+            // Its segment may be gone, and the body of an ended job does not spill.
             self.replace_body(index, JobBody::copied(b""));
         }
     }

@@ -194,6 +194,26 @@ impl Store {
         Spilled { to_write, corrupt: Vec::new() }
     }
 
+    /// While records are restored: the next segment to write, if memory is short. Nothing is compacted, since references are still
+    /// to come.
+    pub(crate) fn spill_while_loading(&mut self) -> Option<Arc<NewSegment>> {
+        while let Some(at) = self.spiller.under_way.iter().position(|new| new.unmoved.is_some()) {
+            self.assign_bodies(at);
+        }
+        let limits = self.spiller.limits?;
+        while self.spiller.retry_at.is_none() && self.wants_to_spill(&limits) {
+            if let Some(segment) = self.search(&limits, false) {
+                return Some(segment);
+            }
+        }
+        None
+    }
+
+    /// Whether memory has been short since the limits were set.
+    pub(super) fn has_begun_to_spill(&self) -> bool {
+        self.spiller.arrivals.is_some()
+    }
+
     fn search(&mut self, limits: &SpillLimits, compacts: bool) -> Option<Arc<NewSegment>> {
         let mut spiller = std::mem::take(&mut self.spiller);
         let (collector, arrivals) = if compacts {

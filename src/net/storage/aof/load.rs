@@ -5,21 +5,22 @@ use std::time::{Duration, Instant};
 
 use mio::Waker;
 
+use super::load_spill::LoadSpill;
 use super::{AofError, OpenFile, lock, origin, place, policy, segments, unloaded};
 use crate::admin::Loading;
-use crate::aof::{Entry, LoadError, Loader, MissingFile, Names, Step};
+use crate::aof::{LoadError, Loader, Names, Origin, Ready, Step};
 use crate::config::Configuration;
 use crate::disk::{Lock, OsFiles};
 use crate::engine::Requeueing;
-use crate::engine::internal::Engine;
+use crate::engine::internal::{Engine, SpillLimits};
 use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
 use crate::types::{UnixMillis, counted, size_text};
 
 /// How long one slice may take. Clients that ask meanwhile wait so long for an answer that says no.
 const SLICE: Duration = Duration::from_millis(20);
-/// How much is read between two looks at the clock.
-const STEP: usize = 1 << 20;
+/// How much is read between two looks at the clock and at the memory.
+const STEP: usize = 256 << 10;
 
 /// How often the log tells how far it is.
 const PROGRESS: Duration = Duration::from_secs(5);
@@ -32,6 +33,8 @@ pub(crate) struct Load {
     has_begun: bool,
     /// A segment has lost bodies whose jobs may not have ended.
     has_lost_bodies: bool,
+    /// Before the lock, so that it is dropped first.
+    spill: Option<LoadSpill>,
     lock: Lock,
     started: UnixMillis,
     begin: Instant,
@@ -59,6 +62,8 @@ impl Load {
         if loader.files().is_empty() {
             unloaded::warn_of_unloaded(config);
         }
+        let limits = SpillLimits::new(config.maxmemory.0, config.spill_max_bytes.0).filter(|_| config.appendonly);
+        let spill = limits.map(|limits| LoadSpill::new(files.clone(), names.clone(), limits));
         let begin = Instant::now();
         Ok(Some(Load {
             loader,
@@ -66,11 +71,17 @@ impl Load {
             names,
             has_begun: false,
             has_lost_bodies: false,
+            spill,
             lock,
             started: now,
             begin,
             told: begin,
         }))
+    }
+
+    /// For a node that goes on with its jobs if the load fails, and so could not give up their segments.
+    pub(super) fn without_spilling(self) -> Load {
+        Load { spill: None, ..self }
     }
 
     /// What INFO tells.
@@ -79,10 +90,14 @@ impl Load {
         Loading { started: self.started, total_bytes: summary.bytes, loaded_bytes: summary.bytes_read }
     }
 
-    fn slice(&mut self, restore: &mut impl FnMut(Entry<'_>)) -> Result<Step, LoadError> {
+    fn slice(&mut self, engine: &mut Engine) -> Result<Step, LoadError> {
         let begin = Instant::now();
         while begin.elapsed() < SLICE {
-            if self.loader.step_entries(STEP, restore)? == Step::Done {
+            let step = self.loader.step_entries(STEP, &mut |entry| engine.restore_entry(entry))?;
+            if let Some(spill) = &mut self.spill {
+                spill.make_room(engine, self.started);
+            }
+            if step == Step::Done {
                 return Ok(Step::Done);
             }
         }
@@ -106,17 +121,9 @@ impl Load {
         summary.damage_count > 0 || !summary.tails.is_empty() || self.has_lost_bodies
     }
 
-    /// Refuses to start without a segment: it may only have been left behind, and deliveries of its jobs would fail.
     fn check_segments(&self, engine: &Engine) -> Result<(), AofError> {
-        let Some(first) = engine.segments().missing().next() else {
-            return segments::check_contents(&mut self.files.clone(), &self.names, engine);
-        };
-        tracing::error!(
-            segments = engine.segments().missing().count(),
-            "files with the bodies of jobs are missing; put them back, or drop their jobs with disque-check-aof --fix"
-        );
-        let needed_by = self.loader.files().last().cloned().unwrap_or_default();
-        Err(AofError::Load(LoadError::Missing(MissingFile { name: self.names.segment(first), needed_by })))
+        let is_new = |number| self.spill.as_ref().is_some_and(|spill| spill.has_made(number));
+        segments::check(&mut self.files.clone(), &self.names, engine, is_new)
     }
 
     /// Logs damaged places as errors, since jobs may be missing.
@@ -159,7 +166,7 @@ impl Storage {
             load.has_lost_bodies =
                 segments::note_emptied(&mut load.files, &load.names, engine).map_err(AofError::Io)?;
         }
-        let step = load.slice(&mut |entry| engine.restore_entry(entry)).map_err(AofError::Load)?;
+        let step = load.slice(engine).map_err(AofError::Load)?;
         Ok(step == Step::Done)
     }
 
@@ -201,7 +208,11 @@ impl Storage {
         let truncated = load.loader.summary().tails.first().map(|tail| tail.at);
         let is_damaged = load.loader.summary().damage_count > 0;
         let origin = origin(engine.me(), reactor.now())?;
-        let ready = load.loader.finish(config.aof_load_truncated, origin).map_err(AofError::Load)?;
+        let mut ready = load.loader.finish(config.aof_load_truncated, origin).map_err(AofError::Load)?;
+        let has_spilled = load.spill.as_ref().is_some_and(LoadSpill::has_segments);
+        if has_spilled {
+            begin_log_for_references(&mut ready, &load.names, super::origin(engine.me(), reactor.now())?)?;
+        }
         if let Some(at) = truncated {
             tracing::warn!("!!! Truncating the AOF at offset {at} !!!");
             tracing::warn!("AOF loaded anyway because aof-load-truncated is enabled");
@@ -213,7 +224,22 @@ impl Storage {
             file.keeps_segments = true;
             file.rewrites.ask();
         }
+        if let Some(spill) = load.spill.filter(|_| has_spilled) {
+            // Until then the bodies are on the disk twice, and the next start would spill them again.
+            file.rewrites.ask();
+            self.spill.adopt_segments(spill.keep(), reactor.waker()).map_err(AofError::Io)?;
+        }
         self.aof.file = Some(Box::new(file));
         Ok(())
     }
+}
+
+/// Any record may now refer to a segment, and the last log may have a format that does not allow that.
+fn begin_log_for_references(ready: &mut Ready<OsFiles>, names: &Names, origin: Origin) -> Result<(), AofError> {
+    let number = ready.log.number + 1;
+    ready.rewriter.allow_references(true);
+    let made = ready.rewriter.make_log(number, origin);
+    ready.log = made.map_err(|failure| AofError::Load(LoadError::Io { file: names.log(number), failure }))?;
+    ready.salt = origin.salt;
+    Ok(())
 }

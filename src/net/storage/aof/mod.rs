@@ -6,6 +6,7 @@
 mod control;
 mod gate;
 mod load;
+mod load_spill;
 mod references;
 mod rewrite;
 mod segments;

@@ -1,5 +1,6 @@
 //! What loading checks of the segment files. It reads their headers, and no bodies unless a header is wrong.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use super::AofError;
@@ -29,11 +30,29 @@ pub(super) fn note_emptied(files: &mut OsFiles, names: &Names, engine: &mut Engi
     Ok(may_have_lost)
 }
 
-/// After loading: refuses a segment that is cut off or foreign. As with a missing one, the right file may exist elsewhere.
-pub(super) fn check_contents(files: &mut OsFiles, names: &Names, engine: &Engine) -> Result<(), AofError> {
+/// After loading: refuses a segment that is missing, cut off or foreign. The right file may exist elsewhere, and deliveries of its
+/// jobs would fail. `is_new` tells the segments that the load has made, which can have the numbers of missing ones.
+pub(super) fn check(
+    files: &mut OsFiles,
+    names: &Names,
+    engine: &Engine,
+    is_new: impl Fn(u32) -> bool,
+) -> Result<(), AofError> {
     let mut reader = SegmentReader::default();
     let faulty = |at| Some((at, reader.fault(files, names, at)?));
     let faults: Vec<_> = engine.segments().last_bodies().filter_map(faulty).collect();
+    let replaced = faults.iter().map(|(at, _)| at.segment).filter(|number| is_new(*number));
+    let missing: BTreeSet<u32> = engine.segments().missing().chain(replaced).collect();
+    if let Some(first) = missing.first() {
+        tracing::error!(
+            segments = missing.len(),
+            "files with the bodies of jobs are missing; put them back, or drop their jobs with disque-check-aof --fix"
+        );
+        return Err(AofError::Io(io::Error::other(format!(
+            "the segment {} is missing; put it back, or drop its jobs with disque-check-aof --fix",
+            names.segment(*first)
+        ))));
+    }
     let Some((at, fault)) = faults.first() else { return Ok(()) };
     let what = match fault {
         SegmentFault::CutOff => "is cut off",

@@ -73,6 +73,12 @@ impl Spill {
         Ok(())
     }
 
+    /// Loading has written segments of so many bytes.
+    pub(super) fn adopt_segments(&mut self, bytes: u64, waker: &Arc<Waker>) -> io::Result<()> {
+        self.writes.written_bytes += bytes;
+        self.start_disk(waker).map(drop)
+    }
+
     fn start_disk(&mut self, waker: &Arc<Waker>) -> io::Result<&SegmentDisk> {
         let disk = match self.disk.take() {
             Some(disk) => disk,

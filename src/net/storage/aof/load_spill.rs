@@ -1,0 +1,105 @@
+//! Spilling while the AOF loads, for files that were written with more memory than the node has now.
+//!
+//! Nothing is logged meanwhile. The files still have these bodies, so after a crash the new segments are only leftovers. The loop
+//! writes them itself, since the loader would have to wait for them anyway.
+
+use std::collections::BTreeSet;
+
+use crate::aof::{FileLayer as _, Names, NewSegment};
+use crate::disk::OsFiles;
+use crate::engine::internal::{Engine, SpillLimits};
+use crate::net::storage::reserve::Usage;
+use crate::types::{UnixMillis, size_text};
+
+/// The segments that a load has made. Dropping it removes them, so that a start that fails leaves none.
+pub(super) struct LoadSpill {
+    files: OsFiles,
+    names: Names,
+    limits: SpillLimits,
+    /// Memory has been short. Until then nothing spills, so that an ordinary restart writes no segment.
+    has_begun: bool,
+    made: BTreeSet<u32>,
+    written_bytes: u64,
+}
+
+impl LoadSpill {
+    pub(super) fn new(files: OsFiles, names: Names, limits: SpillLimits) -> LoadSpill {
+        LoadSpill { files, names, limits, has_begun: false, made: BTreeSet::new(), written_bytes: 0 }
+    }
+
+    /// Moves bodies to segments as far as the limits ask. After a failure they stay in memory until loading has ended.
+    pub(super) fn make_room(&mut self, engine: &mut Engine, now: UnixMillis) {
+        if !self.has_begun {
+            if !engine.segments().is_memory_short() {
+                return;
+            }
+            self.has_begun = true;
+            engine.segments_mut().set_limits(Some(self.limits));
+        }
+        self.remove_unused(engine);
+        while let Some(segment) = engine.segments_mut().spill_while_loading() {
+            let is_written = self.write(&segment, engine);
+            engine.segments_mut().set_written(now, segment.number(), is_written.then(Vec::new));
+        }
+    }
+
+    /// Later records have ended their jobs, or named other places for the bodies.
+    fn remove_unused(&mut self, engine: &mut Engine) {
+        let unused: Vec<u32> = engine.segments().unused().filter(|number| self.has_made(*number)).collect();
+        for number in unused {
+            if self.files.remove(&self.names.segment(number)).is_ok() {
+                self.made.remove(&number);
+                engine.segments_mut().set_size(number, None);
+            }
+        }
+    }
+
+    fn write(&mut self, segment: &NewSegment, engine: &Engine) -> bool {
+        if let Some(disk) = self.files.capacity() {
+            let (jobs, compaction) = (engine.segments().footprint(), self.limits.segment_bytes);
+            let reserve = Usage { disk, files: 0, jobs, compaction }.reserve();
+            if disk.free < reserve.max(segment.size()) {
+                tracing::error!(
+                    free = size_text(disk.free),
+                    reserved = size_text(reserve),
+                    "bodies stay in memory: the rest of the disk is reserved for the append-only file"
+                );
+                return false;
+            }
+        }
+        if let Err(failure) = segment.write(&mut self.files, &self.names) {
+            let (call, reason) = (failure.call, failure.reason);
+            tracing::error!(call, reason, "bodies stay in memory: a segment cannot be written");
+            return false;
+        }
+        if self.written_bytes == 0 {
+            tracing::info!("memory is short, so bodies spill to disk");
+        }
+        self.made.insert(segment.number());
+        self.written_bytes += segment.size();
+        true
+    }
+
+    /// A record that is read later may name the same number, for a segment that no longer exists. Its key tells them apart.
+    pub(super) fn has_made(&self, number: u32) -> bool {
+        self.made.contains(&number)
+    }
+
+    pub(super) fn has_segments(&self) -> bool {
+        !self.made.is_empty()
+    }
+
+    /// The node starts with the segments. Returns how many bytes were written.
+    pub(super) fn keep(mut self) -> u64 {
+        self.made.clear();
+        self.written_bytes
+    }
+}
+
+impl Drop for LoadSpill {
+    fn drop(&mut self) {
+        for number in &self.made {
+            let _ = self.files.remove(&self.names.segment(*number));
+        }
+    }
+}
