@@ -57,6 +57,7 @@ pub(crate) mod internal {
         command_count, command_docs, command_info, command_list, command_reply, command_rows,
     };
     pub use super::reply::encoding::encode_reply;
+    pub(crate) use super::reply::refusal::DISK_LOW;
     pub use super::reply::refusal::refusal_text;
     pub use super::spec::{CommandSpec, Parser, Runs, ShellCommand};
     pub use super::table::{COMMANDS, CommandTable, lookup, resolve};

@@ -134,7 +134,7 @@ impl SegmentsMut<'_> {
         }
     }
 
-    /// Says whether only the disk's reserve is left, so that no replicas are taken, and how much a compaction may write.
+    /// Says whether only the disk's reserve is left, so that no jobs and no replicas are taken, and how much a compaction may write.
     pub(crate) fn set_disk_space(self, is_low: bool, compaction_room: u64) {
         (self.0.is_disk_low, self.0.spiller.compaction_room) = (is_low, Some(compaction_room));
     }

@@ -45,6 +45,14 @@ impl SmallDisk {
         assert!(Command::new("mount").args(args).arg(self.path()).status().expect("mount runs").success());
     }
 
+    /// Takes all but so many bytes of the free space.
+    fn fill_except(&self, left: usize) {
+        let blocks = Command::new("stat").args(["-f", "-c", "%a %S"]).arg(self.path()).output().expect("stat runs");
+        let blocks = String::from_utf8_lossy(&blocks.stdout);
+        let free: usize = blocks.split_whitespace().map(|word| word.parse::<usize>().expect("a number")).product();
+        fs::write(self.path().join("filler"), vec![1; free - left]).expect("it fits");
+    }
+
     /// Takes all free space, as another program would.
     pub fn fill(&self) {
         assert!(fs::write(self.path().join("filler"), vec![1; 16 << 20]).is_err());
@@ -219,4 +227,52 @@ fn a_limit_on_the_size_of_files_is_survived() {
         }
         assert_eq!(take(&mut client, "q", 20), Vec::from_iter(numbers));
     }
+}
+
+#[test]
+fn jobs_that_the_node_adds_itself_wait_for_room() {
+    let Some(disk) = SmallDisk::mount("8m") else { return };
+    let (_server, mut client) = start(&disk, "");
+    client.run("QCONF SET done retain 3600");
+    let done = add(&mut client, "done", 0..5, "");
+    assert_eq!(take(&mut client, "done", done.len()).len(), 5);
+    let id = add(&mut client, "q", 0..1, "").remove(0);
+    add(&mut client, "from", 0..5, "");
+    client.run("GETJOB FROM q");
+    let targets = ["to", "again", "ticks"];
+    targets.iter().for_each(|queue| _ = client.run(&format!("PAUSE {queue} in")));
+    for line in ["MOVE from to", "REPLAY done INTO again NAME r", "CRON SET tick EVERY 1 QUEUE ticks BODY x"] {
+        let reply = client.run(line);
+        assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
+    }
+    // A part of the reserve stays, so that the log can be written.
+    disk.fill_except(128 << 10);
+    wait_until("the disk is low", || text(&client.run("ADDJOB probe x 0")).starts_with("MISCONF"));
+    targets.iter().for_each(|queue| _ = client.run(&format!("PAUSE {queue} none")));
+    let then = format!("ACKJOB {id} THEN ADDJOB next x 0");
+    assert!(text(&client.run(&then)).starts_with("MISCONF"));
+    assert_eq!(targets.map(|queue| client.run(&format!("QLEN {queue}"))), [0, 0, 0].map(Value::Int));
+    let [free, reserve, low] = ["free", "reserve", "low"].map(|name| info_number(&mut client, &format!("aof_disk_{name}")));
+    assert!(free > 0 && free < reserve && low == 1, "{free} bytes are free, {reserve} are reserved");
+    fs::remove_file(disk.path().join("filler")).expect("it exists");
+    wait_until("they go on", || {
+        let [to, again, ticks] = targets.map(|queue| client.run(&format!("QLEN {queue}")));
+        (to, again) == (Value::Int(5), Value::Int(5)) && ticks != Value::Int(0)
+    });
+    assert_eq!(client.run(&format!("ACKJOB {id}")), Value::Int(1), "it was not acknowledged");
+    assert_eq!(client.run("QLEN next"), Value::Int(0));
+    assert_eq!(info(&mut client, "aof_disk_low"), "0");
+}
+
+#[test]
+fn a_repeated_acknowledgement_that_meets_a_write_failure_is_answered() {
+    let dir = Scratch::new();
+    let server = aof::start(dir.path(), "");
+    let mut client = server.connect();
+    let id = add(&mut client, "q", 0..20, "").remove(0);
+    let limited =
+        Command::new("prlimit").args(["--pid", &server.child.id().to_string(), "--fsize=1000"]).status();
+    assert!(limited.expect("prlimit runs").success());
+    let replies = pipeline(&mut client, ["ACKJOB", "ACKJOB", "FASTACK"].map(|name| format!("{name} {id}")));
+    assert_eq!(replies, [1, 0, 0].map(Value::Int));
 }

@@ -2,9 +2,13 @@
 
 use std::borrow::Cow;
 
+use crate::command::error::CommandError;
 use crate::engine::internal::{PartialCause, Refusal};
 use crate::types::counted;
 
+/// Why jobs get `MISCONF` although the AOF can be written.
+pub(crate) const DISK_LOW: &str =
+    "No space left on device, except for the reserve that finishing the existing jobs needs";
 const NO_MEMBER: &str = "NOREPL No other node of the cluster accepts this one as a member, and no worker there would get the job; \
                          the log says why";
 const NO_MAJORITY: &str = "NOREPL The queue has group-order strict, and this node cannot reach most nodes of the cluster; \
@@ -94,6 +98,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::OutOfMemory => {
             "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it"
         }
+        Refusal::DiskLow => return Cow::Owned(CommandError::AofBroken(DISK_LOW.to_owned()).text().to_vec()),
         Refusal::ForgetMyself => "ERR I tried hard but I can't forget myself...",
         Refusal::TooManyNodes => TOO_MANY_NODES,
         Refusal::TooManyHandshakes => {

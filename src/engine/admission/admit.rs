@@ -69,6 +69,9 @@ pub(crate) fn admit(
     if origin.obeys_limits() && store.is_short_of_memory() && !store.free_memory() {
         return Err(Refusal::OutOfMemory);
     }
+    if origin.obeys_limits() && store.is_disk_low {
+        return Err(Refusal::DiskLow);
+    }
     settle_delay(store, &mut job);
     let name = store.queues.find(job.queue);
     let policy = store.policy_by_name(name, job.queue);

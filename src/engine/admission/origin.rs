@@ -21,7 +21,7 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
-    /// Whether memory, pauses, length limits and quotas can refuse the job. MOVE and REPLAY then wait and try again.
+    /// Whether memory, the disk, pauses, length limits and quotas can refuse the job. MOVE and REPLAY then wait and try again.
     ///
     /// The other jobs were promised already: they count against the limits, and are accepted.
     #[inline]

@@ -402,6 +402,8 @@ pub enum Refusal {
     Acked,
     /// More memory is used than `maxmemory` allows.
     OutOfMemory,
+    /// Only the reserve of the disk is left.
+    DiskLow,
     /// CLUSTER MEET: no row is left for another node.
     TooManyNodes,
     /// CLUSTER MEET: as many handshakes are under way as there may be.
@@ -463,6 +465,7 @@ impl Refusal {
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",
+            Refusal::DiskLow => "the disk is nearly full",
             Refusal::BodyBeingRead => "a spilled body is being read",
             Refusal::Paused => "the queue is paused",
             Refusal::QueueFull | Refusal::QueueTooLong => "the queue is full",

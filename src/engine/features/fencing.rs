@@ -9,7 +9,7 @@ use super::{replacing, retry, worker};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
-use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
@@ -277,7 +277,7 @@ fn run(
     }
     match act {
         FencedAct::Ack { result } => {
-            store.hold_replies(Hold::Policy);
+            store.hold_replies_to_ends();
             Reply::Int(replicator.ack_job(store, id, result, out).into())
         }
         FencedAct::Nack(failure) => Reply::Int(

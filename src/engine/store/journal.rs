@@ -108,6 +108,14 @@ impl Store {
         }
     }
 
+    /// The same for replies that only confirm that jobs have ended. They need not wait for a disk that fails.
+    #[inline]
+    pub(crate) fn hold_replies_to_ends(&mut self) {
+        if self.journal.on {
+            self.journal.log.hold_for_ends();
+        }
+    }
+
     /// Notes that a job has changed.
     #[inline]
     pub(crate) fn mark_changed(&mut self, index: JobIndex, change: Change) {

@@ -33,6 +33,12 @@ impl Appended {
         self.hold = self.hold.max(hold);
     }
 
+    /// The replies confirm that jobs have ended, even if the step logs nothing.
+    pub(crate) fn hold_for_ends(&mut self) {
+        self.weight = self.weight.max(Weight::Redelivery);
+        self.hold(Hold::Policy);
+    }
+
     pub(super) fn clear(&mut self) {
         self.records.clear();
         self.bytes.clear();

@@ -11,7 +11,7 @@ pub(super) mod receive;
 
 use super::{Replicator, handoff, legacy};
 use crate::bus::Notice;
-use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -35,7 +35,7 @@ impl Replicator {
         }
         let mut count = 0;
         // Also of what was done before: that may not be safe yet.
-        store.hold_replies(Hold::Policy);
+        store.hold_replies_to_ends();
         for text in ids.iter() {
             let Ok(id) = JobId::parse(text) else { continue };
             count += i64::from(self.ack_job(store, id, result, out));
@@ -109,7 +109,7 @@ impl Replicator {
     /// FASTACK: deletes jobs everywhere, as well as one message to each node can.
     pub(crate) fn fast_ack_jobs(&mut self, store: &mut Store, ids: ArgList<'_>, out: &mut Effects) -> Reply {
         let mut count = 0;
-        store.hold_replies(Hold::Policy);
+        store.hold_replies_to_ends();
         for id in job_ids(ids) {
             self.withdraw_letter(store, &id, out);
             let found = store.jobs.find(&id);
@@ -148,7 +148,7 @@ impl Replicator {
 
     /// DELJOB: deletes jobs from this node only.
     pub(crate) fn delete_jobs(&mut self, store: &mut Store, ids: ArgList<'_>, out: &mut Effects) -> Reply {
-        store.hold_replies(Hold::Policy);
+        store.hold_replies_to_ends();
         let mut count = 0;
         for id in job_ids(ids) {
             let Some(index) = store.jobs.find(&id) else { continue };

@@ -36,8 +36,11 @@ impl LoadSpill {
             self.has_begun = true;
             engine.segments_mut().set_limits(Some(self.limits));
         }
-        self.remove_unused(engine);
+        if engine.segments().is_full() {
+            self.remove_unused(engine);
+        }
         while let Some(segment) = engine.segments_mut().spill_while_loading() {
+            self.remove_unused(engine);
             let is_written = self.write(&segment, engine);
             engine.segments_mut().set_written(now, segment.number(), is_written.then(Vec::new));
         }

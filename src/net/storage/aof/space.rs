@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 
 use super::OpenFile;
 use crate::aof::{Failure, Seq, SyncPolicy};
+use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
 use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
@@ -16,10 +17,6 @@ use crate::types::{Millis, UnixMillis, size_text};
 /// How often the disk is measured while there is enough space and the loop runs anyway, and while there is not.
 const PERIOD: Millis = Millis(1000);
 const PERIOD_WHEN_LOW: Millis = Millis(100);
-
-/// Why jobs are refused at [`Level::Low`].
-const REFUSAL: &str =
-    "No space left on device, except for the reserve that finishing the existing jobs needs";
 
 /// What is known of the disk of an open file.
 #[derive(Debug)]
@@ -137,7 +134,7 @@ impl OpenFile {
         let urgency = if self.cannot_grow() { Level::Low } else { level };
         self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
         self.space.measure_from = Seq(self.journal.seq().0.saturating_add(usage.unmeasured_bytes()));
-        engine.segments_mut().set_disk_space(level == Level::Low, usage.compaction_room());
+        engine.segments_mut().set_disk_space(level == Level::Low && !self.once, usage.compaction_room());
         if self.rewrites.running().is_none() {
             // A new log helps against a limit on the size of files even if no record is dead.
             let is_useful = usage.is_rewrite_useful(urgency) || self.cannot_grow();
@@ -209,7 +206,7 @@ impl Storage {
     /// Why new jobs are refused although the AOF may be writable.
     #[inline]
     pub(in crate::net) fn lack_of_space(&self) -> Option<&'static str> {
-        self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| REFUSAL)
+        self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| DISK_LOW)
     }
 
     /// How much of the disk must stay free.
