@@ -50,6 +50,8 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) memory_parts: Option<MemoryParts>,
     /// The bodies on disk, if known.
     pub(crate) spill: Option<SpillFacts>,
+    /// The disk of the AOF, while that is in use.
+    pub(crate) reserve: Option<ReserveFacts>,
     /// How many seeds a new node has yet to meet, if known.
     pub(crate) unmet_seeds: Option<u16>,
 }
@@ -177,6 +179,15 @@ pub struct AofFacts {
     pub last_write_failed: bool,
     /// Shown unless the state is off.
     pub details: AofDetails,
+}
+
+/// The last measurement of the disk that has the append-only file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReserveFacts {
+    pub(crate) free_bytes: u64,
+    pub(crate) reserve_bytes: u64,
+    /// Only the reserve is left, so new jobs are refused.
+    pub(crate) is_low: bool,
 }
 
 /// Whether the append-only file is written.
@@ -426,6 +437,11 @@ fn persistence(source: &InfoSource<'_>, page: &mut Page) {
         page.field("aof_delayed_fsync", details.delayed_fsync);
         page.field("aof_load_damages", details.load_damages);
         page.field("aof_load_cut_bytes", details.load_cut_bytes);
+    }
+    if let Some(reserve) = source.reserve {
+        page.field("aof_disk_free", reserve.free_bytes);
+        page.field("aof_disk_reserve", reserve.reserve_bytes);
+        page.flag("aof_disk_low", reserve.is_low);
     }
     if let Some(loading) = source.loading {
         page.field("loading_start_time", loading.started.secs());

@@ -108,7 +108,7 @@ pub(super) const SECTIONS: [Section; 10] = [
     },
     Section {
         name: "persistence",
-        when: "The fields from `aof_current_size` to `aof_load_cut_bytes` appear while the AOF is in use, and `loading_*` while it loads.",
+        when: "The fields from `aof_current_size` to `aof_disk_low` appear while the AOF is in use, and `loading_*` while it loads.",
         fields: &[
             ("loading", "1 while the AOF is loading"),
             ("aof_enabled", "1 while the AOF is in use; 0 during loading"),
@@ -128,6 +128,9 @@ pub(super) const SECTIONS: [Section; 10] = [
             ("aof_delayed_fsync", "writes that waited for an fsync"),
             ("aof_load_damages", "corrupt regions skipped at startup"),
             ("aof_load_cut_bytes", "bytes truncated at startup"),
+            ("aof_disk_free", "free bytes on its disk"),
+            ("aof_disk_reserve", "bytes that must stay free to finish the existing jobs"),
+            ("aof_disk_low", "1 while only that reserve is left, and new jobs are refused"),
             (
                 "spill_status",
                 "`off`, `ok`, `full` at `spill-max-bytes`, `disk-full`, or `error` while writes fail",

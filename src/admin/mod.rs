@@ -44,6 +44,6 @@ pub use traffic::Traffic;
 
 /// The core's own types, which may grow, and the functions that name them.
 pub(crate) mod internal {
-    pub(crate) use super::info::{InfoSource, render};
+    pub(crate) use super::info::{InfoSource, ReserveFacts, render};
     pub(crate) use super::metrics::{MetricsSource, node_metrics};
 }

@@ -78,6 +78,7 @@ impl<'a> InfoSource<'a> {
             memory_parts: None,
             unmet_seeds: None,
             spill: None,
+            reserve: None,
         }
     }
 }

@@ -121,6 +121,28 @@ tests:
           - { labels: '{alertname="DisqueCertificateExpiring",instance="in-1-hour"}', value: 1 }
           - { labels: '{alertname="DisqueCertificateExpiring",instance="expired"}', value: 1 }
 
+  - name: a disk warns below twice its reserve, and is critical at the reserve
+    interval: 1m
+    input_series:
+      - { series: 'disque_aof_disk_free_bytes{instance="ample"}', values: 200x20 }
+      - { series: 'disque_aof_disk_reserve_bytes{instance="ample"}', values: 100x20 }
+      - { series: 'disque_aof_disk_low{instance="ample"}', values: 0x20 }
+      - { series: 'disque_aof_disk_free_bytes{instance="near"}', values: 199x20 }
+      - { series: 'disque_aof_disk_reserve_bytes{instance="near"}', values: 100x20 }
+      - { series: 'disque_aof_disk_low{instance="near"}', values: 0x20 }
+      - { series: 'disque_aof_disk_free_bytes{instance="low"}', values: 99x20 }
+      - { series: 'disque_aof_disk_reserve_bytes{instance="low"}', values: 100x20 }
+      - { series: 'disque_aof_disk_low{instance="low"}', values: 1x20 }
+      - { series: 'disque_aof_disk_free_bytes{instance="no-aof"}', values: 0x20 }
+      - { series: 'disque_aof_disk_reserve_bytes{instance="no-aof"}', values: 0x20 }
+      - { series: 'disque_aof_disk_low{instance="no-aof"}', values: 0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DisqueDiskNearReserve",instance="near"}', value: 1 }
+          - { labels: '{alertname="DisqueDiskLow",instance="low"}', value: 1 }
+
   - name: node alerts are silent at first, and fire when everything fails after 20 minutes
     interval: 1m
     input_series:

@@ -28,6 +28,22 @@ groups:
           summary: "{{ $labels.instance }} cannot write its AOF and refuses new jobs."
           description: "The log has the reason, usually a full, read-only or failed disk. The node recovers as soon as writes succeed."
 
+      - alert: DisqueDiskNearReserve
+        expr: disque_aof_disk_free_bytes < 2 * disque_aof_disk_reserve_bytes and disque_aof_disk_low == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has less than twice its reserve left."
+          description: "Add workers or disk space. When only the reserve is left, new jobs are refused (MISCONF)."
+
+      - alert: DisqueDiskLow
+        expr: disque_aof_disk_low == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has only its disk reserve left and refuses new jobs."
+          description: "Add workers or free disk space. Workers continue, and the node recovers by itself."
+
       - alert: DisqueAofRewriteFailed
         expr: disque_aof_rewrite_failed == 1
         for: 30m

@@ -86,6 +86,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
         memory_parts: Some(MemoryParts { results: 5, ..MemoryParts::default() }),
         unmet_seeds: Some(0),
         spill: Some(SpillFacts::default()),
+        reserve: None,
     };
     edit(&mut source);
     render(&source, section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes))

@@ -247,6 +247,15 @@ pub(super) const FAMILIES: &[Family] = &[
     family!(Counter "disque_spill_corrupt_bodies_total" [""]
         "Copies of jobs dropped because their bodies were corrupt.",
         |source, out| out.int(spill(source).corrupt_bodies)),
+    family!(Gauge "disque_aof_disk_free_bytes" [""]
+        "Free space on the AOF's disk.",
+        |source, out| out.int(source.info.reserve.unwrap_or_default().free_bytes)),
+    family!(Gauge "disque_aof_disk_reserve_bytes" [""]
+        "Space that must stay free to finish the existing jobs.",
+        |source, out| out.int(source.info.reserve.unwrap_or_default().reserve_bytes)),
+    family!(Gauge "disque_aof_disk_low" [""]
+        "Whether only that reserve is left, so new jobs are refused.",
+        |source, out| out.flag(source.info.reserve.unwrap_or_default().is_low)),
 ];
 
 fn spill(source: &MetricsSource<'_>) -> SpillFacts {

@@ -390,6 +390,7 @@ impl Server {
             loading: self.storage.loading(),
             aof: self.storage.aof_facts(now),
             spill: self.storage.spill_facts(engine, config),
+            reserve: self.storage.reserve_facts(),
         };
         self.telemetry.info_source(owners, engine, config, now)
     }

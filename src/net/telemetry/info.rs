@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::Telemetry;
+use crate::admin::internal::ReserveFacts;
 use crate::admin::internal::InfoSource;
 use crate::admin::{
     self, AofFacts, BusFacts, ClientFacts, ClusterFacts, CpuFacts, JobCounts, Loading, MemoryFacts,
@@ -26,6 +27,7 @@ pub(in crate::net) struct OwnerStats<'a> {
     pub(in crate::net) loading: Option<Loading>,
     pub(in crate::net) aof: AofFacts,
     pub(in crate::net) spill: SpillFacts,
+    pub(in crate::net) reserve: Option<ReserveFacts>,
 }
 
 impl Telemetry {
@@ -112,6 +114,7 @@ impl Telemetry {
             commands: self.stats.used(&names),
             memory_parts: Some(engine.monitoring().memory_parts()),
             spill: Some(owners.spill),
+            reserve: owners.reserve,
             unmet_seeds: Some(engine.unmet_seeds()),
         }
     }

@@ -6,6 +6,7 @@
 use std::io::ErrorKind;
 
 use super::OpenFile;
+use crate::admin::internal::ReserveFacts;
 use crate::aof::{Failure, Seq, SyncPolicy};
 use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
@@ -24,6 +25,8 @@ pub(super) struct Space {
     files: OsFiles,
     level: Level,
     reserve: u64,
+    /// `None` before the first measurement, and if the file system does not tell.
+    free: Option<u64>,
     /// The next measurement is due at this time, or at this position of the log.
     measure_at: UnixMillis,
     measure_from: Seq,
@@ -50,6 +53,7 @@ impl Space {
             files,
             level: Level::Ample,
             reserve: 0,
+            free: None,
             measure_at: UnixMillis(0),
             measure_from: Seq(0),
             ballast: Ballast::Unknown,
@@ -131,6 +135,7 @@ impl OpenFile {
             _ => {}
         }
         (self.space.level, self.space.reserve) = (level, usage.reserve());
+        self.space.free = (usage.disk.total < u64::MAX).then_some(usage.disk.free);
         let urgency = if self.cannot_grow() { Level::Low } else { level };
         self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
         self.space.measure_from = Seq(self.journal.seq().0.saturating_add(usage.unmeasured_bytes()));
@@ -207,6 +212,13 @@ impl Storage {
     #[inline]
     pub(in crate::net) fn lack_of_space(&self) -> Option<&'static str> {
         self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| DISK_LOW)
+    }
+
+    /// What INFO and the metrics tell.
+    pub(in crate::net) fn reserve_facts(&self) -> Option<ReserveFacts> {
+        let space = &self.aof.file.as_ref()?.space;
+        let is_low = self.lack_of_space().is_some();
+        Some(ReserveFacts { free_bytes: space.free?, reserve_bytes: space.reserve, is_low })
     }
 
     /// How much of the disk must stay free.
