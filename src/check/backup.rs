@@ -38,6 +38,12 @@ pub(super) struct Locations {
 }
 
 impl Locations {
+    /// What to say if the AOF has no files.
+    fn not_found(&self, aof: &Path) -> String {
+        let hint = if self.aof.is_none() { RELATIVE_DIR } else { "" };
+        format!("Cannot open file: {}{hint}", shown(aof))
+    }
+
     /// The name of the AOF, and the other files to copy.
     fn resolve(&self) -> io::Result<(PathBuf, Vec<(Role, PathBuf)>)> {
         let (mut aof, mut nodes, mut acl) = (self.aof.clone(), self.nodes.clone(), self.acl.clone());
@@ -71,6 +77,9 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     let (path, others) = locations.resolve()?;
     let (dir, name) = split(&path);
     let names = Names::new(&name);
+    if !dir.is_dir() {
+        return say(terminal, &locations.not_found(&path)).map(|()| INVALID);
+    }
     // Jobs and password hashes are not for other users.
     files::create_dir_durably(to, 0o700)?;
     if !names.all(&OsFiles::new(to)?.list()?).is_empty() || to.join(MANIFEST).exists() {
@@ -80,7 +89,7 @@ pub(super) fn backup(locations: &Locations, to: &Path, terminal: &mut Terminal<'
     let (created, _lock) = (files::now(), segments::keep_segments(&dir));
     let mut sources: Vec<(Role, Source)> = match open(&dir, &names)? {
         Ok(files) if files.is_empty() => {
-            say(terminal, &format!("Cannot open file: {}", shown(&path)))?;
+            say(terminal, &locations.not_found(&path))?;
             return Ok(INVALID);
         }
         Ok(files) => files.into_iter().map(|file| (Role::Aof, file)).collect(),
@@ -136,6 +145,9 @@ fn segments_of(copy: &Path, dir: &Path, terminal: &mut Terminal<'_>) -> io::Resu
     numbers.extend(report.jobs.references(UnixMillis(0)).map(|reference| reference.at.segment));
     Ok(numbers.into_iter().map(|number| names.segment(number)).filter(|name| listed.contains(name)).collect())
 }
+
+const RELATIVE_DIR: &str = "\nIf the configuration has a relative dir or none, run this in the server's working directory, or \
+     name the AOF as well";
 
 const NO_NODE_TABLE: &str = "WARNING: there is no nodes.conf beside the AOF, so this backup lacks the node's identity, policies, \
      pauses, schedules, bindings and users; name the file with --nodes, or use --config";

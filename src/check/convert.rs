@@ -148,6 +148,7 @@ fn verdict(
 
 pub(super) fn to_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let (dir, name) = split(output);
+    files::create_dir_durably(&dir, 0o700)?;
     let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
     if output.exists() {
         return say(terminal, &format!("{} exists; choose another name", shown(output))).map(|()| INVALID);
@@ -215,6 +216,7 @@ fn write_base(
 ) -> io::Result<u8> {
     let (dir, name) = split(output);
     let names = Names::new(&name);
+    files::create_dir_durably(&dir, 0o700)?;
     let _lock = Lock::take(&dir.join(names.lock())).map_err(io::Error::other)?;
     let mut layer = OsFiles::new(&dir)?.with_access(files::access_of(source));
     if names.chain(&layer.list()?) != Ok(Chain::default()) {

@@ -387,3 +387,21 @@ fn a_damaged_or_incomplete_backup_is_not_restored_and_nothing_is_overwritten() {
     succeed(root, "--backup whole a/disque.aof --nodes table");
     assert!(succeed(root, "--restore whole new").contains("--cluster-config-file table"));
 }
+
+#[test]
+fn a_relative_dir_is_explained_and_a_conversion_makes_its_directory() {
+    let (home, elsewhere) = (Scratch::new(), Scratch::new());
+    let server = crate::aof::start(home.path(), "");
+    server.connect().run("ADDJOB q job 0");
+    crate::aof::kill(server);
+    let config = home.path().join("relative.conf");
+    fs::write(&config, "appendonly yes\ndir ./\n").unwrap();
+    let backup = format!("--backup copy --config {}", config.display());
+    assert_fails(elsewhere.path(), &backup, "run this in the server's working directory");
+    succeed(home.path(), &backup);
+    for option in ["--inline", "--to-rc1"] {
+        let output = format!("new/{option}/disque.aof");
+        assert!(succeed(home.path(), &format!("{option} {output} disque.aof")).contains("1 jobs written"));
+        succeed(home.path(), &output);
+    }
+}
