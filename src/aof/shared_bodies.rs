@@ -118,3 +118,6 @@ impl BodySharing {
         framed.shrink_to(WINDOW);
     }
 }
+
+#[cfg(test)]
+mod tests;
