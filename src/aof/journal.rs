@@ -1,6 +1,7 @@
 //! The loop's end of the log: puts frames around records, and knows where in the stream they stand.
 
-use super::frame::Framer;
+use super::frame::{Framer, HEADER_LEN};
+use super::overlap::Overlap;
 use super::shared_bodies::BodySharing;
 use super::writer::Seq;
 
@@ -50,6 +51,15 @@ impl Journal {
     pub fn switch(&mut self, salt: u64, offset: u64) {
         assert!(self.buffer.is_empty(), "frames of the log before were not taken");
         (self.framer, self.sharing) = (Framer::new(salt, offset), None);
+    }
+
+    /// The same for an empty log that may be written before the one at hand is durable. The writer needs the result.
+    #[doc(hidden)]
+    pub fn switch_with_overlap(&mut self, salt: u64) -> Overlap {
+        let (kind, payload) = Overlap::mark(self.log_size());
+        self.switch(salt, HEADER_LEN as u64);
+        self.append(kind, &payload);
+        Overlap::new(salt)
     }
 
     /// Says whether the log at hand has the format for shared bodies.

@@ -10,6 +10,7 @@ use std::io;
 use super::chain::{Base, Chain, MissingFile, Names};
 use super::frame::{FileHeader, FileKind};
 use super::layer::{FileLayer, uninterrupted};
+use super::overlap::Overlap;
 use super::owner::Entry;
 use super::reader::{Format, Next, ReadError, Reader};
 use super::record::Record;
@@ -27,6 +28,10 @@ pub struct Loader<L: FileLayer> {
     /// Which of the files is being read.
     index: usize,
     current: Option<Current<L::File>>,
+    /// Where the records of the file before end, if that is a log.
+    previous_end: Option<u64>,
+    /// The logs whose marks of an overlap were not cleared.
+    overlaps: Vec<(String, Overlap)>,
     summary: Summary,
 }
 
@@ -171,7 +176,17 @@ impl<L: FileLayer> Loader<L> {
         for file in &files {
             summary.bytes += size(&mut layer, file)?;
         }
-        Ok(Loader { layer, names, chain, files, index: 0, current: None, summary })
+        Ok(Loader {
+            layer,
+            names,
+            chain,
+            files,
+            index: 0,
+            current: None,
+            previous_end: None,
+            overlaps: Vec::new(),
+            summary,
+        })
     }
 
     /// The files that are read, in order.
@@ -240,6 +255,17 @@ impl<L: FileLayer> Loader<L> {
                 Err(error) => return Err(LoadError::Read { file: name.to_owned(), error }),
             };
             match next {
+                Next::Record { at, record, .. }
+                    if is_log && let Some(needed) = Overlap::needed_len(at, &record) =>
+                {
+                    if self.previous_end.is_some_and(|end| end < needed) {
+                        let tail = size(&mut self.layer, name)? - at;
+                        return self.end_of_file(name, at, tail).map(|()| true);
+                    }
+                    if let Some(Format::Framed { header, .. }) = current.reader.format() {
+                        self.overlaps.push((name.to_owned(), Overlap::new(header.salt)));
+                    }
+                }
                 Next::Record { record, .. } => {
                     current.sealed = record == Record::End { records: current.records };
                     current.records += 1;
@@ -274,7 +300,7 @@ impl<L: FileLayer> Loader<L> {
     fn skip_file(&mut self, name: &str) -> Result<bool, LoadError> {
         let len = size(&mut self.layer, name)?;
         self.summary.add(Damage { file: name.to_owned(), at: 0, len });
-        self.current = None;
+        (self.current, self.previous_end) = (None, None);
         self.index += 1;
         Ok(true)
     }
@@ -323,6 +349,7 @@ impl<L: FileLayer> Loader<L> {
             let holes: Vec<Damage> = holes;
             holes.into_iter().for_each(|damage| self.summary.add(damage));
         }
+        self.previous_end = (self.expected(self.index).0 == FileKind::Log).then_some(at);
         self.index += 1;
         Ok(())
     }
@@ -356,6 +383,11 @@ impl<L: FileLayer> Loader<L> {
         // A process that was killed leaves what the system has and the disk may not have. From here on it is told to
         // others, so it must be safe first; only then may older files go.
         sync_all(&mut self.layer, &self.files)?;
+        for (name, overlap) in &self.overlaps {
+            let file =
+                uninterrupted(|| self.layer.open(name)).map_err(|error| io_error(name, "open", &error))?;
+            overlap.clear(&mut self.layer, &file);
+        }
         let mut rewriter = Rewriter::new(self.layer, self.names.clone(), &self.chain);
         rewriter.tidy_leftovers(&self.chain);
         let (log, salt) = match (last, header) {

@@ -8,6 +8,7 @@
 //! * `reader.rs`, `window.rs`, `rc1.rs`: bytes to records, whatever has become of them;
 //! * `segment.rs`, `segment_header.rs`: the files of bodies that do not fit in memory;
 //! * `shared_bodies.rs`: equal bodies, stored once;
+//! * `overlap.rs`: a log that is written before its predecessor is durable;
 //! * `chain.rs`: which files make up the log;
 //! * `layer.rs`, `load.rs`, `journal.rs`, `writer.rs`, `rewriter.rs`: reading and writing them, over any file
 //!   system.
@@ -17,6 +18,7 @@ mod frame;
 mod journal;
 mod layer;
 mod load;
+mod overlap;
 mod owner;
 mod rc1;
 mod reader;
@@ -35,6 +37,8 @@ pub use frame::{FRAME_HEADER_LEN, FileHeader, FileKind, Framer, HEADER_LEN, Head
 pub use journal::Journal;
 pub use layer::FileLayer;
 pub use load::{Damage, LoadError, Loader, MAX_DAMAGES, Ready, Step, Summary};
+#[doc(hidden)]
+pub use overlap::Overlap;
 pub(crate) use owner::{Entry, OwnerRecord};
 pub use rc1::{Flaw, Rc1Error, encode_rc1};
 pub use reader::{Format, Next, ReadError, Reader};

@@ -10,10 +10,12 @@
 //!   success. From then on the file is not believed: bytes are dropped, nothing more counts as durable, and only
 //!   another file with a new base, made of what is in memory, ends it.
 //! * The same happens if the disk is away for so long that the bytes kept are too many.
+//! * Logs are synced in order. The next one may be written before that, if it says so (`overlap.rs`).
 
 use std::io;
 
 use super::layer::{FileLayer, uninterrupted, write_all};
+use super::overlap::Overlap;
 use crate::types::Millis;
 
 /// A position in the stream of appended bytes, counted since the writer was started, over all files.
@@ -123,9 +125,22 @@ struct NextLog<F> {
     log: LogFile<F>,
     from: Seq,
     waiting: Vec<u8>,
+    overlap: Option<Overlap>,
+}
+
+/// A log that is written up to its end, and not durable yet.
+#[derive(Debug)]
+struct PreviousLog<F> {
+    log: LogFile<F>,
+    until: Seq,
 }
 
 impl<F> SyncTask<F> {
+    /// The number of its log.
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Syncs the file, by way of any layer for the same directory.
     pub fn perform<L: FileLayer<File = F>>(&self, layer: &mut L) -> io::Result<()> {
         uninterrupted(|| layer.sync(&self.file))
@@ -142,6 +157,9 @@ pub struct Writer<L: FileLayer> {
     waiting: Vec<u8>,
     /// The log that comes next, where in the stream it begins, and its bytes so far.
     next: Option<NextLog<L::File>>,
+    previous: Option<PreviousLog<L::File>>,
+    /// The log at hand begins with a mark that is to be cleared.
+    overlap: Option<Overlap>,
     /// The position behind everything that was fed.
     fed: Seq,
     written: Seq,
@@ -177,6 +195,8 @@ impl<L: FileLayer> Writer<L> {
             log,
             waiting: Vec::new(),
             next: None,
+            previous: None,
+            overlap: None,
             fed: Seq(0),
             written: Seq(0),
             durable: Seq(0),
@@ -225,8 +245,14 @@ impl<L: FileLayer> Writer<L> {
     ///
     /// Must not be called again before that; see [`Writer::is_switching`].
     pub fn switch(&mut self, log: LogFile<L::File>) {
+        self.switch_with(log, None);
+    }
+
+    /// The same, but a log with an overlap is begun as soon as everything before is written. The sync follows.
+    #[doc(hidden)]
+    pub fn switch_with(&mut self, log: LogFile<L::File>, overlap: Option<Overlap>) {
         assert!(self.next.is_none(), "one log after the other");
-        self.next = Some(NextLog { log, from: self.fed, waiting: Vec::new() });
+        self.next = Some(NextLog { log, from: self.fed, waiting: Vec::new(), overlap });
         if matches!(self.health, Health::Lost(_)) {
             let next = self.next.take().expect("it was just put there");
             self.take_over(next);
@@ -235,7 +261,8 @@ impl<L: FileLayer> Writer<L> {
 
     /// The next log stands for everything before it.
     fn take_over(&mut self, next: NextLog<L::File>) {
-        (self.log, self.waiting) = (next.log, next.waiting);
+        self.leave_previous();
+        (self.log, self.waiting, self.overlap) = (next.log, next.waiting, next.overlap);
         (self.written, self.durable) = (next.from, next.from);
         self.syncing = false;
         self.retry_at = Millis(0);
@@ -250,11 +277,34 @@ impl<L: FileLayer> Writer<L> {
         self.next.is_some()
     }
 
+    /// Whether the log before the one at hand is still being synced.
+    #[doc(hidden)]
+    pub fn is_overlapping(&self) -> bool {
+        self.previous.is_some()
+    }
+
+    fn may_begin(&self, next: &NextLog<L::File>) -> bool {
+        let is_written = self.written >= next.from && self.previous.is_none();
+        self.durable >= next.from || (is_written && next.overlap.is_some())
+    }
+
     /// Everything before the next log is in its place.
     fn begin_next(&mut self) {
         let next = self.next.take().expect("there is a next log");
-        (self.log, self.waiting) = (next.log, next.waiting);
-        self.syncing = false;
+        let log = std::mem::replace(&mut self.log, next.log);
+        (self.waiting, self.overlap) = (next.waiting, next.overlap);
+        if self.durable < next.from {
+            self.previous = Some(PreviousLog { log, until: next.from });
+        } else {
+            self.syncing = false;
+        }
+    }
+
+    /// The previous log is durable, or a base stands for it, or will.
+    fn leave_previous(&mut self) {
+        if let Some(previous) = self.previous.take() {
+            (self.durable, self.syncing) = (previous.until, false);
+        }
     }
 
     /// The base with this number is finished: what the log with this number has can be believed, and what was to
@@ -266,6 +316,7 @@ impl<L: FileLayer> Writer<L> {
         if number != self.log.number {
             return;
         }
+        self.leave_previous();
         if matches!(self.health, Health::Recovering(_)) {
             self.health = Health::Good;
         }
@@ -279,11 +330,21 @@ impl<L: FileLayer> Writer<L> {
         if now >= self.retry_at {
             self.write(now);
         }
-        if self.next.as_ref().is_some_and(|next| self.durable >= next.from) {
+        self.end_overlap();
+        if self.next.as_ref().is_some_and(|next| self.may_begin(next)) {
             self.begin_next();
             self.write(now);
+            self.end_overlap();
         }
         self.due_sync(now)
+    }
+
+    /// Clears the mark before the first sync of its log.
+    fn end_overlap(&mut self) {
+        let is_due = |overlap: &mut Overlap| self.previous.is_none() && overlap.is_within(self.log.size);
+        if let Some(overlap) = self.overlap.take_if(is_due) {
+            overlap.clear(&mut self.layer, &self.log.file);
+        }
     }
 
     fn write(&mut self, now: Millis) {
@@ -323,6 +384,7 @@ impl<L: FileLayer> Writer<L> {
 
     fn lose(&mut self, failure: Failure) {
         self.frozen.get_or_insert((self.written, self.durable));
+        self.leave_previous();
         self.waiting = Vec::new();
         self.health = Health::Lost(failure);
         // Whatever the next log was for, it does instead of this one from where it begins.
@@ -345,24 +407,37 @@ impl<L: FileLayer> Writer<L> {
             self.delayed_syncs += u64::from(by_policy);
             return None;
         }
-        let due = by_policy || self.next.is_some() || self.sync_wanted > self.durable;
+        let due =
+            by_policy || self.next.is_some() || self.previous.is_some() || self.sync_wanted > self.durable;
         due.then(|| self.begin_sync(now))
     }
 
     fn begin_sync(&mut self, now: Millis) -> SyncTask<L::File> {
         self.syncing = true;
         self.last_sync = now;
-        SyncTask { file: self.log.file.clone(), number: self.log.number, up_to: self.written }
+        let (log, up_to) = self
+            .previous
+            .as_ref()
+            .map_or((&self.log, self.written), |previous| (&previous.log, previous.until));
+        SyncTask { file: log.file.clone(), number: log.number, up_to }
     }
 
     /// A sync that was asked for is over. One of a file that was left meanwhile tells nothing.
     pub fn synced(&mut self, task: &SyncTask<L::File>, result: io::Result<()>) {
-        if task.number != self.log.number {
+        let until = self.previous.as_ref().map(|previous| previous.until);
+        if task.number != self.previous.as_ref().map_or(&self.log, |previous| &previous.log).number {
             return;
         }
         self.syncing = false;
         match result {
+            Ok(()) if until == Some(task.up_to) => self.leave_previous(),
             Ok(()) => self.durable = self.durable.max(task.up_to),
+            // The log at hand is sound, and needs its base.
+            Err(error) if until.is_some() => {
+                self.frozen.get_or_insert((self.written, self.durable));
+                self.leave_previous();
+                self.health = Health::Recovering(Failure::new("fsync", &error));
+            }
             Err(error) if matches!(self.health, Health::Lost(_)) => drop(error),
             Err(error) => self.lose(Failure::new("fsync", &error)),
         }
@@ -374,8 +449,8 @@ impl<L: FileLayer> Writer<L> {
         self.want_sync(self.fed);
         // One that is under way may have begun too early.
         self.syncing = false;
-        // Once for the log at hand, and once for the next one.
-        for _ in 0..2 {
+        // Once each for the previous log, the one at hand and the next one.
+        for _ in 0..3 {
             if let Some(task) = self.run(now) {
                 self.perform(&task);
             }

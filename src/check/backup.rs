@@ -1,6 +1,6 @@
 //! `--backup`: copies all that a node stores, while it runs.
 //!
-//! The files of the AOF only grow, and none is written any more once the next one has been begun. So sizes are taken from the
+//! Records are only appended, and no file of the AOF is written any more once the next one has been begun. So sizes are taken from the
 //! last file to the first: a file that has a successor with records is then whole. All files are open before the first is
 //! copied, and a rewrite that removes them meanwhile takes nothing away. The node table is replaced atomically, and is opened
 //! after the AOF, so it knows every policy and member that a copied job depends on.

@@ -20,6 +20,8 @@ pub(super) enum Errand {
     Base(Vec<u8>),
     /// The base is whole.
     Finish,
+    /// Drop the handle of a log that may be removed. Closing the last one frees the file's blocks, which can take long.
+    Close(Box<dyn Send>),
 }
 
 /// Runs errands until nobody can send any.
@@ -58,6 +60,7 @@ pub(super) fn run<L: FileLayer>(
                     shared.tell(Event::Failed(failure));
                 }
             }
+            Errand::Close(file) => drop(file),
             Errand::Finish if failed => {}
             Errand::Finish => match rewriter.finish() {
                 Ok(finished) => {

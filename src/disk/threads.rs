@@ -14,7 +14,8 @@ use parking_lot::{Condvar, Mutex};
 
 use super::helper::{self, Errand};
 use crate::aof::{
-    Failure, FileLayer, Finished, Health, LogFile, Origin, Rewriter, Seq, SyncPolicy, SyncTask, Writer,
+    Failure, FileLayer, Finished, Health, LogFile, Origin, Overlap, Rewriter, Seq, SyncPolicy, SyncTask,
+    Writer,
 };
 use crate::types::Millis;
 
@@ -69,6 +70,8 @@ pub(super) struct Shared<L: FileLayer> {
     status_changed: AtomicBool,
     /// Number of the last log that was to be switched to.
     newest_log: AtomicU64,
+    /// Number of the last log whose predecessor needs nothing more.
+    settled_log: AtomicU64,
     events: Mutex<Vec<Event<L::File>>>,
     base_backlog: AtomicUsize,
     wake: Wake,
@@ -76,7 +79,7 @@ pub(super) struct Shared<L: FileLayer> {
 
 struct Inbox<L: FileLayer> {
     bytes: Vec<u8>,
-    switch: Option<LogFile<L::File>>,
+    switch: Option<(LogFile<L::File>, Option<Overlap>)>,
     /// Frames for the log that is switched to.
     behind: Vec<u8>,
     want_sync: Seq,
@@ -175,6 +178,7 @@ where
             status: Mutex::new(DiskStatus { log_number: log.number, ..DiskStatus::default() }),
             status_changed: AtomicBool::new(false),
             newest_log: AtomicU64::new(log.number),
+            settled_log: AtomicU64::new(log.number),
             events: Mutex::new(Vec::new()),
             base_backlog: AtomicUsize::new(0),
             wake,
@@ -191,7 +195,8 @@ where
             .spawn(move || helper::run_syncs(syncer_layer, &tasks, &syncer_shared))?;
         let clock = Clock(Instant::now());
         let writer = Writer::new(layer, log, policy, clock.now());
-        let mut driver = Driver { writer, policy, clock, shared: Arc::clone(&shared), syncs };
+        let mut driver =
+            Driver { writer, policy, clock, shared: Arc::clone(&shared), syncs, errands: errands.clone() };
         let writer = thread::Builder::new().name("aof-writer".to_owned()).spawn(move || driver.run())?;
         Ok(Disk { shared, errands, writer, syncer, helper })
     }
@@ -207,16 +212,22 @@ where
     /// What is written from now on goes to this log. What was framed for the old one must have been handed over, and
     /// the last switch must be over.
     pub fn switch(&self, log: LogFile<L::File>) {
+        self.switch_with(log, None);
+    }
+
+    /// The same. With an overlap, writes do not wait until the old log is synced.
+    #[doc(hidden)]
+    pub fn switch_with(&self, log: LogFile<L::File>, overlap: Option<Overlap>) {
         self.shared.newest_log.store(log.number, Ordering::Relaxed);
         self.shared.order(|inbox| {
             assert!(inbox.switch.is_none(), "one log after the other");
-            inbox.switch = Some(log);
+            inbox.switch = Some((log, overlap));
         });
     }
 
-    /// Whether a log waits to be switched to, however far the writer has got with it; no rewrite can begin before.
+    /// Whether a log waits to be switched to, or the one before it to be synced; no rewrite can begin before.
     pub fn is_switching(&self) -> bool {
-        self.shared.newest_log.load(Ordering::Relaxed) != self.shared.status.lock().log_number
+        self.shared.newest_log.load(Ordering::Relaxed) != self.shared.settled_log.load(Ordering::Acquire)
     }
 
     /// Everything up to here is to be synced, whatever the policy.
@@ -313,11 +324,12 @@ struct Driver<L: FileLayer> {
     clock: Clock,
     shared: Arc<Shared<L>>,
     syncs: Sender<SyncTask<L::File>>,
+    errands: Sender<Errand>,
 }
 
 impl<L> Driver<L>
 where
-    L: FileLayer + Send,
+    L: FileLayer + Send + 'static,
     L::File: Send + Sync,
 {
     fn run(&mut self) {
@@ -368,16 +380,20 @@ where
     }
 
     fn take(&mut self, taken: &mut Inbox<L>) {
-        if let Some((task, result)) = taken.synced.take() {
+        let synced = taken.synced.take().map(|(task, result)| {
             self.writer.synced(&task, result);
-        }
+            task
+        });
         self.writer.feed(&mut taken.bytes);
-        if let Some(log) = taken.switch.take() {
-            self.writer.switch(log);
+        if let Some((log, overlap)) = taken.switch.take() {
+            self.writer.switch_with(log, overlap);
             self.writer.feed(&mut taken.behind);
         }
         if let Some(number) = taken.anchored.take() {
             self.writer.anchored(number);
+        }
+        if let Some(task) = synced.filter(|task| task.number() != self.writer.log().number) {
+            let _ = self.errands.send(Errand::Close(Box::new(task)));
         }
         self.writer.want_sync(mem::take(&mut taken.want_sync));
         // It came behind some of the bytes; for those before it what was promised then counts.
@@ -408,6 +424,9 @@ where
         let advanced = shared.written.swap(progress.written.0, Ordering::SeqCst) != progress.written.0
             || shared.durable.load(Ordering::SeqCst) != progress.durable.0;
         shared.durable.store(progress.durable.0, Ordering::SeqCst);
+        if !self.writer.is_overlapping() {
+            shared.settled_log.store(self.writer.log().number, Ordering::Release);
+        }
         let mut status = shared.status.lock();
         let changed = status.health != progress.health;
         *status = DiskStatus {

@@ -3,13 +3,14 @@
 use disque::aof::{Health, LoadError, Seq, SyncPolicy};
 
 use super::Chance;
-use super::node::{Node, load};
+use super::node::{Jobs, Node, load};
 use super::sim_disk::{Fault, SimDisk};
 use crate::budget::tries;
 
 /// A history of changes and rewrites, the same for a seed. Ends early if the machine stops.
 fn live(node: &mut Node, seed: u64, turns: u32) {
     let mut chance = Chance(seed);
+    node.sync_turns = (seed % 3 * 3) as u32;
     for _ in 0..turns {
         for _ in 0..chance.draw(6) {
             let job = chance.draw(40) as u32;
@@ -192,4 +193,86 @@ fn a_base_without_a_header_is_refused() {
             "{left} bytes are left"
         );
     }
+}
+
+/// A node whose old log has a durable job and two more records, and whose new log is written while the old one is being synced.
+fn overlapping(disk: &SimDisk) -> Node {
+    let mut node = start(disk, SyncPolicy::No);
+    node.put(1);
+    node.turn(0);
+    node.writer.sync_now(node.now);
+    node.sync_turns = 5;
+    for job in [2, 3] {
+        node.put(job);
+        node.turn(0);
+    }
+    assert!(node.begin_rewrite());
+    node.forget(1);
+    node.turn(0);
+    node.put(4);
+    node.turn(0);
+    assert!(node.writer.is_overlapping());
+    assert_eq!(node.writer.progress().written, node.position());
+    node
+}
+
+fn numbers(jobs: &Jobs) -> Vec<u32> {
+    jobs.keys().copied().collect()
+}
+
+/// Job 3 could be the dead letter of job 1.
+#[test]
+fn a_power_cut_during_a_switch_leaves_no_unnoticed_gap_between_the_logs() {
+    let (disk, mut chance) = (SimDisk::new(), Chance(1));
+    let _node = overlapping(&disk);
+    let history = [vec![1], vec![1, 2], vec![1, 2, 3], vec![2, 3], vec![2, 3, 4]];
+    let mut seen = [false; 5];
+    for cut in 0..500 {
+        let after = disk.after_power_cut(|below| chance.draw(below));
+        let (mut next, found) = Node::start(&after, SyncPolicy::Always).expect("it can be started");
+        if found.damage_count == 0 {
+            let moment = history.iter().position(|jobs| *jobs == numbers(&next.jobs));
+            seen[moment.unwrap_or_else(|| panic!("cut {cut}: it never had {:?}", next.jobs))] = true;
+        }
+        next.put(5);
+        next.turn(0);
+        assert_eq!(load(&after, true).expect("it can be loaded").0, next.jobs, "cut {cut}");
+    }
+    assert_eq!(seen, [true; 5]);
+}
+
+#[test]
+fn damage_to_an_old_log_that_was_durable_does_not_cost_the_next_one() {
+    for restarts in [false, true] {
+        let disk = SimDisk::new();
+        let mut node = overlapping(&disk);
+        if restarts {
+            start(&disk, SyncPolicy::No);
+        } else {
+            (0..5).for_each(|_| node.turn(0));
+        }
+        let old = disk.get("disque.aof.1.log").expect("it is there");
+        disk.put("disque.aof.1.log", &old[..old.len() - 1]);
+        let (jobs, ready) = load(&disk, true).expect("it can be loaded");
+        assert_eq!((numbers(&jobs), ready.summary.damage_count), (vec![2, 4], 1));
+    }
+}
+
+#[test]
+fn a_failed_sync_of_the_old_log_stops_confirmations_until_the_base_is_finished() {
+    let disk = SimDisk::new();
+    let mut node = overlapping(&disk);
+    let before = node.writer.progress();
+    disk.fault_at(disk.calls(), Fault::Error(super::sim_disk::EIO));
+    (0..5).for_each(|_| node.turn(0));
+    node.put(5);
+    node.turn(0);
+    node.writer.sync_now(node.now);
+    let progress = node.writer.progress();
+    assert!(matches!(progress.health, Health::Recovering(_)), "{progress:?}");
+    assert_eq!((progress.written, progress.durable), (before.written, before.durable));
+    node.go_on(10);
+    let progress = node.writer.progress();
+    assert_eq!((progress.health, progress.durable), (Health::Good, node.position()));
+    assert_eq!(load(&disk.after_power_cut(|_| 0), true).expect("it can be loaded").0, node.jobs);
 }

@@ -11,6 +11,7 @@ use crate::budget::tries;
 fn live(node: &mut Node, seed: u64, turns: u32) -> Vec<&'static str> {
     let mut chance = Chance(seed);
     let mut seen = Vec::new();
+    node.sync_turns = 2;
     for turn in 0..turns {
         for _ in 0..chance.draw(4) {
             let job = chance.draw(20) as u32;
@@ -41,6 +42,7 @@ fn live(node: &mut Node, seed: u64, turns: u32) -> Vec<&'static str> {
 
 /// Lets things come to rest: no more changes, time passes.
 fn settle(node: &mut Node) {
+    node.sync_turns = 0;
     for _ in 0..30 {
         node.turn(1100);
         let health = node.writer.progress().health;
@@ -83,7 +85,7 @@ fn run_with(fault: Fault, policy: SyncPolicy) -> Vec<&'static str> {
 }
 
 fn last(node: &Node) -> Seq {
-    node.changes.last().map_or(Seq(0), |change| change.at)
+    node.position()
 }
 
 fn check(node: &Node, disk: &SimDisk, what: &str) {

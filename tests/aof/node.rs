@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use disque::aof::{
     BaseFrames, HEADER_LEN, Health, JobRecord, Journal, LoadError, Loader, Names, Origin, Ready, Record,
-    Rewriter, Seq, Step, Summary, SyncPolicy, Writer,
+    Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
 };
 use disque::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
@@ -68,6 +68,11 @@ pub struct Node {
     pub now: Millis,
     pub changes: Vec<Change>,
     salt: u64,
+    policy: SyncPolicy,
+    /// How many turns a sync in the background takes.
+    pub sync_turns: u32,
+    /// The sync under way, and how many turns are left.
+    syncing: Option<(SyncTask<usize>, u32)>,
 }
 
 struct Walk {
@@ -126,6 +131,9 @@ impl Node {
             now: Millis(0),
             changes: Vec::new(),
             salt: 1000,
+            policy,
+            sync_turns: 0,
+            syncing: None,
         };
         Ok((node, ready.summary))
     }
@@ -153,7 +161,17 @@ impl Node {
     pub fn turn(&mut self, later: u64) {
         self.now.0 += later;
         self.writer.feed(self.journal.buffer());
+        if let Some((_, turns)) = &mut self.syncing {
+            *turns -= 1;
+        }
+        if let Some((task, _)) = self.syncing.take_if(|(_, turns)| *turns == 0) {
+            self.writer.perform(&task);
+        }
         while let Some(task) = self.writer.run(self.now) {
+            if self.sync_turns > 0 && self.policy != SyncPolicy::Always {
+                self.syncing = Some((task, self.sync_turns));
+                continue;
+            }
             self.writer.perform(&task);
             if self.writer.progress().health != Health::Good {
                 break;
@@ -163,7 +181,7 @@ impl Node {
 
     /// Begins a rewrite. False if that fails.
     pub fn begin_rewrite(&mut self) -> bool {
-        if self.writer.is_switching() {
+        if self.writer.is_switching() || self.writer.is_overlapping() {
             return false;
         }
         self.walk = None;
@@ -172,13 +190,22 @@ impl Node {
         let Ok(log) = self.rewriter.make_log(number, origin(log_salt)) else { return false };
         self.next_number += 1;
         self.writer.feed(self.journal.buffer());
-        self.writer.switch(log);
-        self.journal.switch(log_salt, HEADER_LEN as u64);
+        if self.policy == SyncPolicy::Always {
+            self.writer.switch(log);
+            self.journal.switch(log_salt, HEADER_LEN as u64);
+        } else {
+            self.writer.switch_with(log, Some(self.journal.switch_with_overlap(log_salt)));
+        }
         if self.rewriter.begin(number, origin(base_salt)).is_err() {
             return false;
         }
         self.walk = Some(Walk { number, frames: BaseFrames::new(base_salt), from: 0 });
         true
+    }
+
+    /// The position behind all records.
+    pub fn position(&self) -> Seq {
+        self.journal.seq()
     }
 
     pub fn is_rewriting(&self) -> bool {

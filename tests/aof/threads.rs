@@ -46,13 +46,21 @@ struct Gated {
     files: OsFiles,
     gate: Arc<(Mutex<bool>, Condvar)>,
     full: Arc<AtomicBool>,
-    /// The gate is only before syncs of the thread with this name, which then fail if so.
+    /// The gate is only before syncs of the threads with these names, which then fail if so.
     only: Arc<Mutex<Option<(&'static str, bool)>>>,
+    /// Held to keep files from being removed.
+    removals: Arc<Mutex<()>>,
 }
 
 impl Gated {
     fn new(files: OsFiles) -> Gated {
-        Gated { files, gate: Arc::default(), full: Arc::default(), only: Arc::default() }
+        Gated {
+            files,
+            gate: Arc::default(),
+            full: Arc::default(),
+            only: Arc::default(),
+            removals: Arc::default(),
+        }
     }
 
     fn set_shut(&self, shut: bool) {
@@ -94,7 +102,8 @@ impl FileLayer for Gated {
     fn sync(&mut self, file: &Self::File) -> io::Result<()> {
         let only = *self.only.lock();
         match only {
-            Some((thread, _)) if std::thread::current().name() != Some(thread) => {}
+            Some((threads, _))
+                if !threads.split(' ').any(|name| std::thread::current().name() == Some(name)) => {}
             Some((_, true)) => {
                 self.pass()?;
                 return Err(io::Error::from_raw_os_error(5));
@@ -107,6 +116,7 @@ impl FileLayer for Gated {
         self.files.rename(from, to)
     }
     fn remove(&mut self, name: &str) -> io::Result<()> {
+        let _allowed = self.removals.lock();
         self.files.remove(name)
     }
     fn list(&mut self) -> io::Result<Vec<String>> {
@@ -346,4 +356,46 @@ fn the_log_is_synced_while_a_base_is() {
     assert!(node.disk.events().is_empty(), "the helper waits");
     layer.set_shut(false);
     node.disk.stop();
+}
+
+#[test]
+fn writes_go_on_while_the_old_log_is_synced_and_removed() {
+    for policy in [SyncPolicy::EverySecond, SyncPolicy::No] {
+        let dir = Dir::new();
+        let layer = Gated::new(dir.files());
+        let mut node = Loop::start(&layer, policy);
+        *layer.only.lock() = Some(("aof-sync aof-writer", false));
+        layer.set_shut(true);
+        let old = node.add(0);
+        node.disk.begin_rewrite(2, origin(20), origin(21), true);
+        let mut begun = None;
+        node.wait(|disk| {
+            begun = disk.events().pop();
+            begun.is_some()
+        });
+        let Some(Event::Begun(log)) = begun else { panic!("{begun:?}") };
+        node.disk.switch_with(log, Some(node.journal.switch_with_overlap(20)));
+        let new = node.add(1);
+        node.disk.want_sync(new);
+        node.wait(|disk| disk.written() >= new);
+        assert!(node.disk.durable() < old && node.disk.is_switching());
+
+        let removals = layer.removals.lock();
+        let (mut base, mut bytes) = (BaseFrames::new(21), Vec::new());
+        base.add(&record(0, 0), &mut bytes);
+        base.end(&mut bytes);
+        node.disk.write_base(bytes);
+        node.disk.finish_rewrite();
+        while !dir.0.join("disque.aof.2.base").exists() {
+            std::thread::yield_now();
+        }
+        layer.set_shut(false);
+        let last = node.add(2);
+        node.disk.want_sync(last);
+        node.wait(|disk| disk.durable() >= last);
+        assert!(dir.0.join("disque.aof.1.log").exists());
+        drop(removals);
+        node.disk.stop();
+        assert_eq!(load(&layer).0.len(), 3);
+    }
 }

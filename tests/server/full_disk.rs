@@ -47,9 +47,11 @@ impl SmallDisk {
 
     /// Takes all but so many bytes of the free space.
     fn fill_except(&self, left: usize) {
-        let blocks = Command::new("stat").args(["-f", "-c", "%a %S"]).arg(self.path()).output().expect("stat runs");
+        let blocks =
+            Command::new("stat").args(["-f", "-c", "%a %S"]).arg(self.path()).output().expect("stat runs");
         let blocks = String::from_utf8_lossy(&blocks.stdout);
-        let free: usize = blocks.split_whitespace().map(|word| word.parse::<usize>().expect("a number")).product();
+        let free: usize =
+            blocks.split_whitespace().map(|word| word.parse::<usize>().expect("a number")).product();
         fs::write(self.path().join("filler"), vec![1; free - left]).expect("it fits");
     }
 
@@ -241,7 +243,8 @@ fn jobs_that_the_node_adds_itself_wait_for_room() {
     client.run("GETJOB FROM q");
     let targets = ["to", "again", "ticks"];
     targets.iter().for_each(|queue| _ = client.run(&format!("PAUSE {queue} in")));
-    for line in ["MOVE from to", "REPLAY done INTO again NAME r", "CRON SET tick EVERY 1 QUEUE ticks BODY x"] {
+    for line in ["MOVE from to", "REPLAY done INTO again NAME r", "CRON SET tick EVERY 1 QUEUE ticks BODY x"]
+    {
         let reply = client.run(line);
         assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
     }
@@ -252,7 +255,8 @@ fn jobs_that_the_node_adds_itself_wait_for_room() {
     let then = format!("ACKJOB {id} THEN ADDJOB next x 0");
     assert!(text(&client.run(&then)).starts_with("MISCONF"));
     assert_eq!(targets.map(|queue| client.run(&format!("QLEN {queue}"))), [0, 0, 0].map(Value::Int));
-    let [free, reserve, low] = ["free", "reserve", "low"].map(|name| info_number(&mut client, &format!("aof_disk_{name}")));
+    let [free, reserve, low] =
+        ["free", "reserve", "low"].map(|name| info_number(&mut client, &format!("aof_disk_{name}")));
     assert!(free > 0 && free < reserve && low == 1, "{free} bytes are free, {reserve} are reserved");
     fs::remove_file(disk.path().join("filler")).expect("it exists");
     wait_until("they go on", || {

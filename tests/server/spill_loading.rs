@@ -53,7 +53,8 @@ fn a_kill_during_or_after_such_a_load_loses_nothing() {
         let mut child = command.stdout(Stdio::null()).spawn().expect("it runs");
         // On a busy machine the load may end first. The next one then has nothing to spill.
         wait_until("bodies spill", || {
-            segments(dir.path()).len() >= wanted || files(dir.path()).iter().any(|name| name.ends_with(".base"))
+            segments(dir.path()).len() >= wanted
+                || files(dir.path()).iter().any(|name| name.ends_with(".base"))
         });
         child.kill().expect("it runs");
         child.wait().expect("it is ours");

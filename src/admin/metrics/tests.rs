@@ -42,6 +42,7 @@ fn answer() -> String {
         memory_parts: None,
         unmet_seeds: None,
         spill: None,
+        reserve: None,
     };
     let http = HttpFacts { requests: vec![(200, 3)], ..HttpFacts::default() };
     let source = MetricsSource {

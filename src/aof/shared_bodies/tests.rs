@@ -80,7 +80,9 @@ fn read(mut bytes: &[u8]) -> (Vec<Vec<u8>>, u64) {
             Next::Unknown { kind, .. } => panic!("kind {kind} is unknown"),
             Next::Damaged { len, .. } => lost += len,
             Next::End { tail, .. } => return (payloads, lost + tail),
-            Next::NeedMore => _ = reader.fill(|room| std::io::Read::read(&mut bytes, room)).expect("it is only copied"),
+            Next::NeedMore => {
+                _ = reader.fill(|room| std::io::Read::read(&mut bytes, room)).expect("it is only copied")
+            }
         }
     }
 }
@@ -96,7 +98,8 @@ fn records_come_back_with_their_bodies() {
 
 #[test]
 fn short_bodies_and_those_of_plain_jobs_are_not_shared() {
-    let shares = |record: Record<'_>| File::of(&[record.clone(), record]).kinds() == [WITH_BODY, WITHOUT_BODY];
+    let shares =
+        |record: Record<'_>| File::of(&[record.clone(), record]).kinds() == [WITH_BODY, WITHOUT_BODY];
     assert_eq!([63, 64].map(|len| shares(derived(1, vec![0; len]))), [false, true]);
     assert!(!shares(sample_job(1)));
 }
@@ -112,7 +115,8 @@ fn a_body_is_stored_again_after_its_last_use() {
 #[test]
 fn writer_and_reader_forget_a_body_at_the_same_byte() {
     for (between, kind) in [(WINDOW - 100, WITHOUT_BODY), (WINDOW - 99, WITH_BODY)] {
-        let file = File::of(&[derived(1, vec![1; 100]), derived(2, vec![2; between]), derived(3, vec![1; 100])]);
+        let file =
+            File::of(&[derived(1, vec![1; 100]), derived(2, vec![2; between]), derived(3, vec![1; 100])]);
         assert_eq!(file.kinds()[2], kind);
         assert!(read(&file.bytes) == (file.payloads, 0), "{between} bytes in between");
     }
@@ -162,7 +166,9 @@ fn a_valid_frame_with_a_wrong_payload_is_damage() {
     let no_job = Record::End { records: 0 };
     let no_job = [&[no_job.kind()], &encoded(&no_job)[..]].concat();
     let cut = (0..sharing.len()).map(|len| (WITHOUT_BODY, sharing[..len].to_vec()));
-    for (kind, payload) in cut.chain([(WITHOUT_BODY, other_source), (WITH_BODY, no_job), (WITH_BODY, Vec::new())]) {
+    for (kind, payload) in
+        cut.chain([(WITHOUT_BODY, other_source), (WITH_BODY, no_job), (WITH_BODY, Vec::new())])
+    {
         let mut bytes = file.bytes[..file.places[1]].to_vec();
         Framer::new(SALT, bytes.len() as u64).frame(kind, &payload, &mut bytes);
         let lost = (FRAME_HEADER_LEN + payload.len()) as u64;

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::Telemetry;
-use crate::admin::internal::ReserveFacts;
 use crate::admin::internal::InfoSource;
+use crate::admin::internal::ReserveFacts;
 use crate::admin::{
     self, AofFacts, BusFacts, ClientFacts, ClusterFacts, CpuFacts, JobCounts, Loading, MemoryFacts,
     NameFacts, ServerFacts,

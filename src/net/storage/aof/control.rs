@@ -142,7 +142,9 @@ impl Storage {
         config: &Configuration,
         now: UnixMillis,
     ) -> Result<(), AofError> {
-        self.aof.load = Load::open(config, self.spill.fixed_place(engine), now)?.map(Load::without_spilling).map(Box::new);
+        self.aof.load = Load::open(config, self.spill.fixed_place(engine), now)?
+            .map(Load::without_spilling)
+            .map(Box::new);
         Ok(())
     }
 

@@ -62,7 +62,8 @@ impl Load {
         if loader.files().is_empty() {
             unloaded::warn_of_unloaded(config);
         }
-        let limits = SpillLimits::new(config.maxmemory.0, config.spill_max_bytes.0).filter(|_| config.appendonly);
+        let limits =
+            SpillLimits::new(config.maxmemory.0, config.spill_max_bytes.0).filter(|_| config.appendonly);
         let spill = limits.map(|limits| LoadSpill::new(files.clone(), names.clone(), limits));
         let begin = Instant::now();
         Ok(Some(Load {
@@ -235,7 +236,11 @@ impl Storage {
 }
 
 /// Any record may now refer to a segment, and the last log may have a format that does not allow that.
-fn begin_log_for_references(ready: &mut Ready<OsFiles>, names: &Names, origin: Origin) -> Result<(), AofError> {
+fn begin_log_for_references(
+    ready: &mut Ready<OsFiles>,
+    names: &Names,
+    origin: Origin,
+) -> Result<(), AofError> {
     let number = ready.log.number + 1;
     ready.rewriter.allow_references(true);
     let made = ready.rewriter.make_log(number, origin);

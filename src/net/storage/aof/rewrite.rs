@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{OpenFile, origin};
 use crate::admin::AofFacts;
-use crate::aof::{BaseFrames, Failure, HEADER_LEN, LogFile, Seq, SyncPolicy};
+use crate::aof::{BaseFrames, Failure, HEADER_LEN, LogFile, SyncPolicy};
 use crate::config::Configuration;
 use crate::disk::Event;
 use crate::engine::Walk;
@@ -26,10 +26,6 @@ const PIECE: usize = 256 << 10;
 const MAX_BACKLOG: usize = 8 << 20;
 /// Pause if the log of the last rewrite cannot be switched to yet.
 const SWITCH_PAUSE: Millis = Millis(50);
-/// Replies wait while the writer syncs the old log for a switch. So it is synced in the background first, until only so much is
-/// left, or so many times.
-const MOST_UNSYNCED: u64 = 256 << 10;
-const MOST_EARLY_SYNCS: u32 = 4;
 /// Pause after a rewrite that failed, and the longest.
 const FIRST_PAUSE: Millis = Millis(1000);
 const LONGEST_PAUSE: Millis = Millis(60_000);
@@ -71,22 +67,12 @@ pub(crate) struct Rewrite {
     size_before: u64,
     /// The accounted bytes of the jobs at its start.
     live_before: u64,
-    next_log: Option<NextLog>,
     /// Nothing before the log is there to be switched to, and nothing when the walk is over.
     walk: Option<(Walk, BaseFrames)>,
     bytes: Vec<u8>,
     /// How much of the base the helper has got.
     handed_over: u64,
     next_slice: Instant,
-}
-
-/// A log that is made, and not in use yet.
-#[derive(Debug)]
-struct NextLog {
-    log: LogFile<Arc<File>>,
-    /// How far the log at hand is being synced, and how often that was done.
-    syncing_to: Seq,
-    syncs: u32,
 }
 
 impl Rewrites {
@@ -251,7 +237,6 @@ impl OpenFile {
             walk: reuses_log.then(|| (Walk::Start, BaseFrames::new(base.salt).sharing_bodies(shares_bodies))),
             bytes: Vec::new(),
             handed_over: 0,
-            next_log: None,
             next_slice: Instant::now(),
         });
         let incremental = config.aof_rewrite_incremental_fsync && !config.no_appendfsync_on_rewrite;
@@ -263,23 +248,6 @@ impl OpenFile {
         tracing::debug!(number, "rewriting the append-only file");
     }
 
-    /// Switches to the next log once little of the one at hand remains to be synced.
-    fn approach_switch(&mut self) {
-        let Some(running) = &mut self.rewrites.running else { return };
-        let Some(mut next) = running.next_log.take() else { return };
-        self.disk.await_progress();
-        let (position, durable) = (self.journal.seq(), self.disk.durable());
-        let is_synced = durable >= next.syncing_to;
-        let is_near = position.0.saturating_sub(durable.0) <= MOST_UNSYNCED || next.syncs == MOST_EARLY_SYNCS;
-        if (is_synced && is_near) || self.policy == SyncPolicy::Always || self.failure.is_some() {
-            return self.switch(next.log);
-        }
-        if is_synced {
-            (next.syncing_to, next.syncs, self.sync_wanted) = (position, next.syncs + 1, position);
-        }
-        running.next_log = Some(next);
-    }
-
     /// Records go to the new log from here on, and the walk begins.
     fn switch(&mut self, log: LogFile<Arc<File>>) {
         let Some(running) = &mut self.rewrites.running else { return };
@@ -287,8 +255,13 @@ impl OpenFile {
         self.earlier_bytes += self.journal.log_size();
         self.submitted = self.journal.seq();
         self.disk.write(self.journal.buffer());
-        self.disk.switch(log);
-        self.journal.switch(running.log_salt, HEADER_LEN as u64);
+        // Under `always`, every reply waits for the sync of the old log anyway.
+        if self.policy == SyncPolicy::Always || self.disk.durable() >= self.submitted {
+            self.disk.switch(log);
+            self.journal.switch(running.log_salt, HEADER_LEN as u64);
+        } else {
+            self.disk.switch_with(log, Some(self.journal.switch_with_overlap(running.log_salt)));
+        }
         self.journal.share_bodies(running.shares_bodies);
         self.allows_references = running.allows_references;
         running.walk =
@@ -331,11 +304,7 @@ impl Storage {
         let Some(file) = &mut self.aof.file else { return false };
         for event in file.disk.events() {
             match event {
-                Event::Begun(log) => {
-                    if let Some(running) = &mut file.rewrites.running {
-                        running.next_log = Some(NextLog { log, syncing_to: Seq(0), syncs: 0 });
-                    }
-                }
+                Event::Begun(log) => file.switch(log),
                 Event::Finished(finished) => {
                     file.finished(finished.size, live_bytes(engine), now);
                     if file.once {
@@ -345,7 +314,6 @@ impl Storage {
                 Event::Failed(failure) => file.rewrite_failed(&failure, now),
             }
         }
-        file.approach_switch();
         false
     }
 

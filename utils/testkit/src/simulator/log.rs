@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use disque::aof::{
     BaseFrames, Failure, Finished, HEADER_LEN, Health, Journal, LoadError, Loader, LogFile, Names, Origin,
-    Progress, Ready, Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
+    Overlap, Progress, Ready, Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
 };
 use disque::engine::{Hold, SendTo, Walk};
 use disque::internals::{Effects, Engine, Message};
@@ -57,7 +57,7 @@ pub struct HeldMessage {
 #[derive(Debug, Default)]
 struct Inbox {
     bytes: Vec<u8>,
-    switch: Option<LogFile<usize>>,
+    switch: Option<(LogFile<usize>, Option<Overlap>)>,
     behind: Vec<u8>,
     anchored: Option<u64>,
     synced: Option<(SyncTask<usize>, std::io::Result<()>)>,
@@ -294,8 +294,8 @@ impl Log {
             self.writer.synced(&task, result);
         }
         self.writer.feed(&mut taken.bytes);
-        if let Some(log) = taken.switch.take() {
-            self.writer.switch(log);
+        if let Some((log, overlap)) = taken.switch.take() {
+            self.writer.switch_with(log, overlap);
             self.writer.feed(&mut taken.behind);
         }
         if let Some(number) = taken.anchored.take() {
@@ -402,7 +402,7 @@ impl Log {
         if !self.asked || now < self.not_before {
             return;
         }
-        if self.writer.is_switching() || self.inbox.switch.is_some() {
+        if self.writer.is_switching() || self.writer.is_overlapping() || self.inbox.switch.is_some() {
             self.not_before = now + 50_000;
             return;
         }
@@ -447,8 +447,12 @@ impl Log {
         rewrite.walk = Some((Walk::Start, BaseFrames::new(rewrite.base_salt)));
         let salt = rewrite.log_salt;
         self.submit();
-        self.inbox.switch = Some(log);
-        self.journal.switch(salt, HEADER_LEN as u64);
+        if self.policy == SyncPolicy::Always || self.progress.durable >= self.journal.seq() {
+            self.inbox.switch = Some((log, None));
+            self.journal.switch(salt, HEADER_LEN as u64);
+        } else {
+            self.inbox.switch = Some((log, Some(self.journal.switch_with_overlap(salt))));
+        }
         self.earlier_bytes += old_size;
     }
 
