@@ -8,6 +8,7 @@ use std::fmt::{Display, Write};
 use super::bus_traffic::BusTraffic;
 use super::command_stats::CommandUse;
 use super::histogram::Histogram;
+use super::reserve::ReserveFacts;
 use super::traffic::Traffic;
 use crate::types::{Ended, MemoryParts, SpillFacts, UnixMillis};
 
@@ -179,15 +180,6 @@ pub struct AofFacts {
     pub last_write_failed: bool,
     /// Shown unless the state is off.
     pub details: AofDetails,
-}
-
-/// The last measurement of the disk that has the append-only file.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReserveFacts {
-    pub(crate) free_bytes: u64,
-    pub(crate) reserve_bytes: u64,
-    /// Only the reserve is left, so new jobs are refused.
-    pub(crate) is_low: bool,
 }
 
 /// Whether the append-only file is written.

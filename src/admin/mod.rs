@@ -16,6 +16,7 @@ mod latency_text;
 mod metrics;
 mod monitor;
 mod redact;
+mod reserve;
 mod slowlog;
 mod text;
 mod traffic;
@@ -44,6 +45,7 @@ pub use traffic::Traffic;
 
 /// The core's own types, which may grow, and the functions that name them.
 pub(crate) mod internal {
-    pub(crate) use super::info::{InfoSource, ReserveFacts, render};
+    pub(crate) use super::info::{InfoSource, render};
     pub(crate) use super::metrics::{MetricsSource, node_metrics};
+    pub(crate) use super::reserve::ReserveFacts;
 }
