@@ -134,7 +134,7 @@ pub(crate) fn admit(
 fn charge(
     store: &mut Store,
     job: &AddJob<'_>,
-    policy: &QueuePolicy,
+    policy: &Policy,
     origin: Origin,
     source: Option<JobIndex>,
     batch: Option<Usage>,
