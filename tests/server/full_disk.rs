@@ -235,7 +235,7 @@ fn a_limit_on_the_size_of_files_is_survived() {
 fn jobs_that_the_node_adds_itself_wait_for_room() {
     let Some(disk) = SmallDisk::mount("8m") else { return };
     let (_server, mut client) = start(&disk, "");
-    client.run("QCONF SET done retain 3600");
+    client.run("QCONF SET done keep 1h keep-body yes");
     let done = add(&mut client, "done", 0..5, "");
     assert_eq!(take(&mut client, "done", done.len()).len(), 5);
     let id = add(&mut client, "q", 0..1, "").remove(0);

@@ -287,6 +287,7 @@ fn the_table_of_the_manual_explains_exactly_what_is_printed_in_its_order() {
         |source| {
             source.jobs = Some(JobCounts::default());
             source.aof.state = AofState::On;
+            source.reserve = Some(ReserveFacts::default());
         },
         None,
     ));
