@@ -8,6 +8,7 @@ use std::fmt::{Display, Write};
 use super::bus_traffic::BusTraffic;
 use super::command_stats::CommandUse;
 use super::histogram::Histogram;
+use super::reserve::ReserveFacts;
 use super::traffic::Traffic;
 use crate::types::{Ended, MemoryParts, SpillFacts, UnixMillis};
 
@@ -50,6 +51,8 @@ pub(crate) struct InfoSource<'a> {
     pub(crate) memory_parts: Option<MemoryParts>,
     /// The bodies on disk, if known.
     pub(crate) spill: Option<SpillFacts>,
+    /// The disk of the AOF, while that is in use.
+    pub(crate) reserve: Option<ReserveFacts>,
     /// How many seeds a new node has yet to meet, if known.
     pub(crate) unmet_seeds: Option<u16>,
 }
@@ -426,6 +429,11 @@ fn persistence(source: &InfoSource<'_>, page: &mut Page) {
         page.field("aof_delayed_fsync", details.delayed_fsync);
         page.field("aof_load_damages", details.load_damages);
         page.field("aof_load_cut_bytes", details.load_cut_bytes);
+    }
+    if let Some(reserve) = source.reserve {
+        page.field("aof_disk_free", reserve.free_bytes);
+        page.field("aof_disk_reserve", reserve.reserve_bytes);
+        page.flag("aof_disk_low", reserve.is_low);
     }
     if let Some(loading) = source.loading {
         page.field("loading_start_time", loading.started.secs());
