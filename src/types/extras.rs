@@ -234,6 +234,8 @@ pub(crate) const DIED_IN: Tag = Tag(33);
 pub(crate) const TARGET_TTLS: Tag = Tag(34);
 /// The job was put into a topic on purpose, and does not fan out.
 pub(crate) const STAYS: Tag = Tag(35);
+/// The value of [`STAYS`] in a dead letter that waits for room to fan out.
+pub(crate) const FOR_NOW: &[u8] = b"for now";
 /// While the job of a batch is replicated alone: the ID of the first job, and the number of jobs in four bytes.
 pub(crate) const PART_OF: Tag = Tag(50);
 /// The job was prepared, and is committed.

@@ -280,3 +280,17 @@ fn a_repeated_acknowledgement_that_meets_a_write_failure_is_answered() {
     let replies = pipeline(&mut client, ["ACKJOB", "ACKJOB", "FASTACK"].map(|name| format!("{name} {id}")));
     assert_eq!(replies, [1, 0, 0].map(Value::Int));
 }
+
+#[test]
+fn all_jobs_of_a_full_disk_can_become_dead_letters() {
+    let Some(disk) = SmallDisk::mount("8m") else { return };
+    let (_server, mut client) = start(&disk, "");
+    let mut ids = Vec::new();
+    while let id @ Value::Status(_) = client.run(&format!("ADDJOB q {} 0", body(ids.len()))) {
+        ids.push(text(&id));
+    }
+    assert_eq!(client.run(&format!("NACK {} DEAD", ids.join(" "))), Value::Int(ids.len() as i64));
+    assert_eq!(info(&mut client, "aof_last_write_status"), "ok");
+    assert_eq!(take(&mut client, "q.dead", ids.len()).len(), ids.len());
+    wait_until("it takes jobs again", || matches!(client.run("ADDJOB q x 0"), Value::Status(_)));
+}

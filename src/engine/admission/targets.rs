@@ -12,7 +12,7 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
 use crate::engine::store::policy::map::{Bindings, QueuePolicy};
 use crate::engine::store::tenants::Usage;
-use crate::types::extras::{GROUP, Pairs, STAYS, TARGET_TTLS, TARGETS};
+use crate::types::extras::{FOR_NOW, GROUP, Pairs, STAYS, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{Extras, JsonBody, Millis, Span32, UnixMillis};
 
@@ -49,6 +49,9 @@ pub(super) fn add_targets(
     terms: &mut Terms,
 ) -> Result<Option<UnixMillis>, Refusal> {
     if !policy.is_topic() || job.extras.get(STAYS).is_some() {
+        return Ok(None);
+    }
+    if !may_fan_out(store, job, origin, content)? {
         return Ok(None);
     }
     // A status check that is redriven or replayed is still one.
@@ -101,14 +104,31 @@ pub(super) fn add_targets(
     if !store.can_all_read_targets(targets.len() + ttls.len()) && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);
     }
-    job.extras.set(TARGETS, &targets);
+    set_targets(job, &targets, &ttls, terms);
+    Ok(purged_until)
+}
+
+fn set_targets(job: &mut AddJob<'_>, targets: &[u8], ttls: &[u8], terms: &mut Terms) {
+    job.extras.set(TARGETS, targets);
     if !ttls.is_empty() {
-        job.extras.set(TARGET_TTLS, &ttls);
+        job.extras.set(TARGET_TTLS, ttls);
     }
-    if !is_at_most_once {
+    if !terms.retry.is_zero() {
         terms.retry = Span32::new(FAN_OUT_AGAIN);
     }
-    Ok(purged_until)
+}
+
+/// A successor needs room for its fan-out. A moved job waits for that at its source. A dead letter cannot, and waits in the topic.
+fn may_fan_out(store: &Store, job: &mut AddJob<'_>, origin: Origin, content: Content) -> Result<bool, Refusal> {
+    let (Origin::Move | Origin::DeadLetter, Content::Source(source)) = (origin, content) else { return Ok(true) };
+    match store.check_room_to_fan_out(job.queue, source) {
+        Err(_) if origin == Origin::DeadLetter => {
+            job.extras.set(STAYS, FOR_NOW);
+            job.delay = Span32::new(FAN_OUT_AGAIN);
+            Ok(false)
+        }
+        room => room.map(|()| true),
+    }
 }
 
 /// A move waits until a spilled body is at hand for the filters of its destination.

@@ -3,7 +3,10 @@
 //! The letter's ID derives from the job's. So two sides of a partition that both give up on the job make one letter, and the
 //! letter can be found and withdrawn when a worker completes the job after all.
 
+use rand::Rng as _;
+
 use super::retry;
+use crate::bus::Counts;
 use crate::engine::admission::admit::{self, Spec, default_retry};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::effect::Effects;
@@ -16,9 +19,10 @@ use crate::engine::store::Store;
 use crate::engine::store::derived::DEAD_SUFFIX;
 use crate::engine::store::job::Job;
 use crate::engine::store::lifecycle::create::Draft;
+use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
 use crate::types::extras::{
-    self, DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, PREPARED, Pairs, STAYED, STAYS, TARGETS,
+    self, DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, FOR_NOW, PREPARED, Pairs, STAYED, STAYS, TARGETS,
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
@@ -28,6 +32,10 @@ use crate::types::{Derivation, EndReason, Millis, NodeIndex, NodeSet, Span32};
 const TAKEOVER: Millis = Millis(2000);
 /// For so long after an expiry the other holders remember whether the job, or its dead letter, has been done.
 const RECENT_EXPIRY: Millis = Millis(30_000);
+
+/// How long a dead letter waits for room to fan out, and by how much its attempts are spread.
+const LONGEST_WAIT_FOR_ROOM: Millis = Millis(600_000);
+const MOST_JITTER: Millis = Millis(10_000);
 
 /// Why a job becomes a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +120,41 @@ pub(super) fn dead_letter_expired(
         store.follow_legacy(letter, None, Stage::Dequeued, store.rt.now + TAKEOVER);
         store.wake_in_time(letter);
         replicator.watch(store, letter);
+    }
+    true
+}
+
+/// The timer has fired of a job that may be a dead letter which waits for room to fan out. False if it is to be queued: it is
+/// none, or it has waited so long that people should see it.
+pub(super) fn fan_out_waiting_letter(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
+    let job = &store.jobs[index];
+    let (waited, left) = (store.rt.now.since(job.ctime.millis()), job.expires_at.since(store.rt.now));
+    if store.jobs.extras(job).get(STAYS) != Some(FOR_NOW) {
+        return false;
+    }
+    let topic = store.queues.name(job.queue).to_vec();
+    if store.check_room_to_fan_out(&topic, index).is_err() {
+        // The letters of a burst try at different times, so that the workers stay busy.
+        let pause = Millis(1000 + store.rt.rng.next_u64() % waited.0.clamp(1, MOST_JITTER.0));
+        let waits = waited < LONGEST_WAIT_FOR_ROOM && waited + pause < left;
+        if waits {
+            store.set_due(index, Due::In(pause));
+            store.announce(index, Counts::NONE);
+        }
+        return waits;
+    }
+    if !handoff::resume_hand_off(store, index, out) {
+        let job = &store.jobs[index];
+        let (id, extras) = (successor_of(&job.id, Derivation::Move), store.jobs.extras(job).for_another_job());
+        let letter = AddJob { ttl: Some(left), ..admit::derived_job(store, index, &topic, extras) };
+        let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(letter) };
+        let letter = admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit");
+        replicator.hand_off(store, index, letter, EndReason::Moved, out);
     }
     true
 }

@@ -117,6 +117,10 @@ pub(crate) fn check_on_prepared(
         replicator.end_known(store, index, EndReason::Unanswered, out);
         return;
     }
+    let checks = [store.queues.name(job.queue), CHECK_SUFFIX].concat();
+    if question.is_some() && store.check_room_to_fan_out(&checks, index).is_err() {
+        return store.set_due(index, Due::In(next_at.since(store.rt.now).min(Millis(1000))));
+    }
     store.set_due(index, Due::In(next_at.since(store.rt.now)));
     store.mark_changed(index, Change::Standing);
     if let Some(question) = question {

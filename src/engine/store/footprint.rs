@@ -69,6 +69,11 @@ impl Store {
         Footprint { base, to_drain: end + copies * copy }
     }
 
+    /// Whether stored jobs may grow by so much. At a low disk that must leave the room in which they are drained.
+    pub(crate) fn has_disk_space_for(&self, bytes: usize) -> bool {
+        !self.is_disk_low || (bytes as u64) < self.spiller.spare_disk_space
+    }
+
     pub(crate) fn are_bodies_worth_sharing(&self) -> bool {
         self.memory.repeated_body_bytes() >= SHARING_FROM
     }

@@ -173,7 +173,7 @@ impl Server {
         let Some(all_written) = self.storage.turn_off(&self.engine, &self.config) else { return };
         self.step(Input::Control(Control::Persist(Persistence::Off)));
         self.step(Input::Control(Control::DiskFailing(false)));
-        self.engine.segments_mut().set_disk_space(false, u64::MAX);
+        self.engine.segments_mut().set_disk_space(false, u64::MAX, u64::MAX);
         self.connections.end_holding(all_written);
     }
 

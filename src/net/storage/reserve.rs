@@ -1,6 +1,6 @@
 //! The disk reserve: new jobs are refused while there is still room to finish those that exist.
 //!
-//! The reserve holds the records that drain the node, one new base and one compaction. Workers so never meet a disk that the
+//! The reserve holds the records that drain the node, a dead letter for each job, one new base and one compaction. Workers so never meet a disk that the
 //! node has filled itself, and a rewrite can always turn their acknowledgements into free space. This file decides, and does no
 //! I/O; `aof/space.rs` measures and acts.
 
@@ -52,7 +52,13 @@ impl Usage {
     }
 
     pub(super) fn reserve(&self) -> u64 {
-        self.log_room().saturating_add(self.jobs.base + self.compaction)
+        // The dead letters take about as much as the base, and may be logged faster than a rewrite frees their jobs.
+        self.log_room().saturating_add(2 * self.jobs.base + self.compaction)
+    }
+
+    /// By how much the jobs may grow, in the log and in the next base, while half of the room for dead letters remains.
+    pub(super) fn spare(&self) -> u64 {
+        self.disk.free.saturating_sub(self.jobs.base + self.jobs.base / 2 + self.margin()) / 2
     }
 
     pub(super) fn level(&self, before: Level) -> Level {
@@ -104,11 +110,11 @@ mod tests {
     #[test]
     fn jobs_are_refused_below_the_reserve_and_accepted_a_little_above_it() {
         let level = |free, before| usage(free, 32 * MB, 32 * MB).level(before);
-        assert_eq!(usage(0, 0, 32 * MB).reserve(), 44 * MB);
-        assert_eq!([44 * MB - 1, 44 * MB].map(|free| level(free, Level::Tight)), [Level::Low, Level::Tight]);
-        assert_eq!([45 * MB - 1, 45 * MB].map(|free| level(free, Level::Low)), [Level::Low, Level::Tight]);
+        assert_eq!(usage(0, 0, 32 * MB).reserve(), 76 * MB);
+        assert_eq!([76 * MB - 1, 76 * MB].map(|free| level(free, Level::Tight)), [Level::Low, Level::Tight]);
+        assert_eq!([77 * MB - 1, 77 * MB].map(|free| level(free, Level::Low)), [Level::Low, Level::Tight]);
         assert_eq!(
-            [88 * MB - 1, 88 * MB].map(|free| level(free, Level::Tight)),
+            [152 * MB - 1, 152 * MB].map(|free| level(free, Level::Tight)),
             [Level::Tight, Level::Ample]
         );
     }

@@ -12,6 +12,7 @@ mod fairness;
 mod final_ends;
 mod handoff;
 mod joining;
+mod late_fan_out;
 mod limits;
 mod one_owner;
 mod origin_policies;

@@ -29,7 +29,7 @@ pub(crate) enum Purpose {
     Jobs,
     /// A worker's progress report.
     Progress,
-    /// Other text that a worker attaches to a stored job, such as the reason of a NACK.
+    /// What a stored job grows by: the reason of a NACK, or the fan-out of a dead letter or a moved job.
     Note,
     /// The result of a job.
     Result,

@@ -15,6 +15,7 @@ use crate::engine::store::job::Job;
 use crate::engine::store::job_table::groups::GROUPED_JOB_BYTES;
 use crate::engine::store::outcomes::OUTCOME_BYTES;
 use crate::engine::store::phase::Phase;
+use crate::engine::store::policy::map::Bindings;
 use crate::engine::store::retained::RETAINED_BYTES;
 use crate::engine::store::tenants::{Usage, record_bytes};
 use crate::types::Extras;
@@ -98,6 +99,24 @@ impl Store {
                 self.check_tenant(tenant, Purpose::Jobs, cost)
             })
         })
+    }
+
+    /// Whether a successor of `source` may fan out in a topic now. No producer has reserved room for that.
+    #[cold]
+    pub(crate) fn check_room_to_fan_out(&self, topic: &[u8], source: JobIndex) -> Result<(), Refusal> {
+        let copies: usize = self.queues.policies.bindings(topic).map(Bindings::count).sum();
+        if copies <= 1 {
+            return Ok(());
+        }
+        let (job, extras) = (&self.jobs[source], self.jobs.extras_at(source));
+        let (body, record) = (job.body.bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
+        if !self.has_disk_space_for(2 * copies * (record + body)) {
+            return Err(Refusal::DiskLow);
+        }
+        let records = Cost::records(copies * (record + if body < SHARED_FROM { block_bytes(body) } else { 0 }));
+        // A tenant pays for each bound job's body and attributes, but only once that job exists.
+        let cost = Cost { jobs: 1, payload: 1, ..records };
+        self.check_room(Purpose::Note, &self.policy_by_name(self.queues.find(topic), topic), cost)
     }
 
     /// Runs a check with the bytes of one job's fan-out. It tries their upper bound first, which needs no look at the bound queues.

@@ -58,6 +58,8 @@ pub(crate) struct Spiller {
     last_compaction: UnixMillis,
     /// How much one compaction may write before it frees anything. `None`: any amount.
     pub(crate) compaction_room: Option<u64>,
+    /// By how much stored jobs may grow while the disk is low.
+    pub(crate) spare_disk_space: u64,
     suspects: Suspects,
     /// The driver has many reads to do, so background work should add none.
     pub(crate) are_reads_behind: bool,

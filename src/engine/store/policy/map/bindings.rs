@@ -67,6 +67,10 @@ impl Bindings {
         self.body_readers > 0
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.general.len() + self.indexed.len()
+    }
+
     /// The queues that get a job with these extras and this body, in the order of their names.
     pub(crate) fn queues_for(&self, extras: &Extras<'_>, body: &JsonBody<'_>) -> Vec<&[u8]> {
         let admits =

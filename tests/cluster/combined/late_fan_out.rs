@@ -1,0 +1,78 @@
+//! Dead letters, status checks and moved jobs that enter a topic, for whose fan-out no producer has reserved room.
+
+use std::collections::BTreeSet;
+
+use disque::types::Millis;
+
+use super::support::{cluster, each};
+use crate::net::Net;
+
+const JOBS: usize = 12;
+const BOUND: usize = 10;
+/// Twice the quota, and a fan-out or two that begin within it.
+const MOST_JOBS: usize = 2 * 20 + 2 * BOUND;
+
+fn tenant_with_topic(topic: &str) -> Net {
+    let mut net = cluster(3);
+    net.must(0, "QCONF SET a.* tenant-max-jobs 20 tenant-max-bytes 2kb");
+    (0..BOUND).for_each(|number| _ = net.must(0, &format!("QBIND {topic} a.s{number}")));
+    net
+}
+
+fn bound_jobs(net: &mut Net) -> usize {
+    (0..BOUND).map(|number| net.waiting(&format!("a.s{number}")).len()).sum()
+}
+
+#[test]
+fn a_tenant_s_successors_fan_out_as_its_workers_make_room() {
+    each([("a.q.dead", "NACK"), ("a.q.dead", "TTL"), ("a.t", "MOVE")], |(topic, cause)| {
+        let mut net = tenant_with_topic(topic);
+        net.must(0, "QCONF SET a.q dead-expired yes");
+        let ttl = if cause == "TTL" { 2 } else { 86_400 };
+        for number in 0..JOBS {
+            let job = net.add_job(0, &format!("ADDJOB a.q {number} 1000 TTL {ttl}"));
+            if cause == "NACK" {
+                net.must(0, &format!("NACK {job} DEAD"));
+            }
+        }
+        if cause == "MOVE" {
+            net.must(0, "MOVE a.q a.t RATE 10");
+        }
+        net.run(Millis(10_000));
+        assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
+        let mut done = BTreeSet::new();
+        for _ in 0..60 {
+            for queue in (0..BOUND).map(|number| format!("a.s{number}")) {
+                for job in net.waiting(&queue) {
+                    net.must(0, &format!("ACKJOB {}", job.id));
+                    assert!(done.insert((queue.clone(), job.body)));
+                }
+            }
+            net.run(Millis(1000));
+        }
+        assert_eq!(done.len(), JOBS * BOUND);
+    });
+}
+
+#[test]
+fn a_dead_letter_that_finds_no_room_is_queued_in_its_topic() {
+    let mut net = tenant_with_topic("a.q.dead");
+    for number in 0..JOBS {
+        let job = net.add_job(0, &format!("ADDJOB a.q {number} 1000"));
+        net.must(0, &format!("NACK {job} DEAD"));
+    }
+    net.skip_seconds(620);
+    net.run(Millis(12_000));
+    let staying = net.waiting("a.q.dead").len();
+    assert!(staying > 0);
+    assert_eq!(staying + bound_jobs(&mut net) / BOUND, JOBS);
+}
+
+#[test]
+fn a_status_check_waits_for_room_and_its_job_stays() {
+    let mut net = tenant_with_topic("a.q.check");
+    let jobs: Vec<_> = (0..JOBS).map(|_| net.add_job(0, "ADDJOB a.q x 1000 PREPARED 2s")).collect();
+    net.run(Millis(3500));
+    assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
+    jobs.iter().for_each(|job| assert_eq!(net.must(0, &format!("ENQUEUE {job}")), ":1"));
+}
