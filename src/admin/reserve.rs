@@ -1,0 +1,10 @@
+//! What INFO and the metrics show of the disk reserve.
+
+/// The last measurement of the disk that has the append-only file.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReserveFacts {
+    pub(crate) free_bytes: u64,
+    pub(crate) reserve_bytes: u64,
+    /// Only the reserve is left, so new jobs are refused.
+    pub(crate) is_low: bool,
+}
