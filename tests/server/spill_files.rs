@@ -89,7 +89,7 @@ fn a_running_node_waits_for_a_segment_that_is_cut_short_or_exchanged() {
     let (dir, other) = (Scratch::new(), Scratch::new());
     backlog(dir.path(), 10_000);
     backlog(other.path(), 20_000);
-    let (server, mut client) = start(dir.path(), "");
+    let (server, _) = start(dir.path(), "");
     let (path, away) = (place_of(dir.path(), 10_000).0, dir.path().join("away"));
     fs::rename(&path, &away).expect("it exists");
     fs::copy(place_of(other.path(), 20_000).0, &path).expect("it exists");

@@ -141,7 +141,7 @@ pub(super) fn fan_out_waiting_letter(
     if store.check_room_to_fan_out(&topic, index).is_err() {
         // The letters of a burst try at different times, so that the workers stay busy.
         let pause = Millis(1000 + store.rt.rng.next_u64() % waited.0.clamp(1, MOST_JITTER.0));
-        let waits = waited < LONGEST_WAIT_FOR_ROOM && waited + pause < left;
+        let waits = waited < LONGEST_WAIT_FOR_ROOM && pause < left;
         if waits {
             store.set_due(index, Due::In(pause));
             store.announce(index, Counts::NONE);
@@ -150,10 +150,12 @@ pub(super) fn fan_out_waiting_letter(
     }
     if !handoff::resume_hand_off(store, index, out) {
         let job = &store.jobs[index];
-        let (id, extras) = (successor_of(&job.id, Derivation::Move), store.jobs.extras(job).for_another_job());
+        let (id, extras) =
+            (successor_of(&job.id, Derivation::Move), store.jobs.extras(job).for_another_job());
         let letter = AddJob { ttl: Some(left), ..admit::derived_job(store, index, &topic, extras) };
         let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(letter) };
-        let letter = admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit");
+        let letter =
+            admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit");
         replicator.hand_off(store, index, letter, EndReason::Moved, out);
     }
     true
