@@ -146,7 +146,7 @@ impl Delivery {
         let Some(queue) = store.queues.queue_mut(name) else { return };
         // A node that has just joined may not know the limit yet. The other node asks again until both have the same policy.
         let Some(limiter) = queue.limiter_mut() else { return };
-        limiter.allocator.hear(from, ask);
+        limiter.allocator.hear(from, ask, store.rt.now);
         // It may not have come.
         if let Some(given) = limiter.allocator.under_way_to(from) {
             self.tell_permits(store, name, given, out);
@@ -180,8 +180,12 @@ impl Delivery {
     fn give_permits(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
         let (now, me) = (store.rt.now, store.nodes.me());
         if store.coordinator(name).is_some_and(|home| home != me) {
-            let limiter = store.queues.queue_mut(name).and_then(Queue::limiter_mut);
-            return limiter.into_iter().for_each(|limiter| limiter.allocator.resign());
+            let Some(limiter) = store.queues.queue_mut(name).and_then(Queue::limiter_mut) else { return };
+            limiter.allocator.resign(now - SETTLING);
+            if limiter.allocator.has_accounts() {
+                self.look_at_limits_by(store, name, now + SETTLING);
+            }
+            return;
         }
         // A leaving node keeps its leases.
         let here = store.nodes.members().without(suspects(store)).without(store.nodes.exited(now));

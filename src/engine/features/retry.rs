@@ -77,6 +77,9 @@ fn postpone(
     delay: Millis,
     out: &mut Effects,
 ) -> bool {
+    if store.cancelled.contains(&{ store.jobs[index].id }, store.rt.now) {
+        return replicator.end_known(store, index, EndReason::Cancelled, out);
+    }
     if store.rt.now + delay >= store.jobs[index].expires_at
         && dead_letter::dead_letter(store, replicator, index, Death::OutOfTime, out)
     {

@@ -114,6 +114,10 @@ impl Store {
         self.set_state(index, Phase::Standby);
         let queue = self.queues.queue_mut(name).expect("the queue of a queued job exists");
         queue.remove(&mut self.jobs, index);
+        if queue.line.has_listeners() {
+            // Its workers may have waited for this job's vote or permit, and must look further.
+            self.ready.push(name);
+        }
         if queue.is_empty() {
             self.queues.watch_idle(name, self.rt.now);
         }

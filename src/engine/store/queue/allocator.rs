@@ -39,6 +39,7 @@ pub(crate) struct Ask {
 #[derive(Debug, Default)]
 struct Account {
     said: Ask,
+    said_at: UnixMillis,
     /// Permits that it was given in this round.
     given: u64,
 }
@@ -86,7 +87,7 @@ pub(crate) struct Allocator {
 
 impl Allocator {
     /// Takes down what a node says.
-    pub(crate) fn hear(&mut self, node: NodeId, said: Ask) {
+    pub(crate) fn hear(&mut self, node: NodeId, said: Ask, now: UnixMillis) {
         if said.received > MOST_RECEIVED {
             return;
         }
@@ -95,7 +96,7 @@ impl Allocator {
         if account.said.round != said.round || account.given < said.received {
             account.given = said.received;
         }
-        account.said = said;
+        (account.said, account.said_at) = (said, now);
     }
 
     /// What a node was given and may not have heard of.
@@ -128,9 +129,15 @@ impl Allocator {
     }
 
     /// Another node is the coordinator. What this one has noted would be wrong when it is the coordinator again.
-    pub(crate) fn resign(&mut self) {
-        self.accounts.clear();
-        self.last = None;
+    ///
+    /// What it has heard since `recently` stays: other nodes may know before this one that it is the next coordinator.
+    pub(crate) fn resign(&mut self, recently: UnixMillis) {
+        let has_given = self.last.take().is_some();
+        self.accounts.retain(|_, account| !has_given && account.said_at > recently);
+    }
+
+    pub(crate) fn has_accounts(&self) -> bool {
+        !self.accounts.is_empty()
     }
 
     /// Closes the accounts of nodes that cannot be reached.
@@ -277,7 +284,7 @@ mod tests {
                     node.ask.wanted = node.workers;
                     node.asks.push_back((now + latency, node.ask));
                     while node.asks.front().is_some_and(|(due, _)| *due <= now) {
-                        allocator.hear(id(at), node.asks.pop_front().expect("it is there").1);
+                        allocator.hear(id(at), node.asks.pop_front().expect("it is there").1, UnixMillis(0));
                         let again = allocator.under_way_to(id(at));
                         node.answers.extend(again.map(|given| (now + latency, given.total)));
                     }
@@ -320,7 +327,7 @@ mod tests {
                 let due = allocator.next_at(budget).map_or(0, |at| at.0);
                 now = (now + 2).max(due + 1);
                 ask.wanted = 100;
-                allocator.hear(id(0), ask);
+                allocator.hear(id(0), ask, UnixMillis(0));
                 ask.received += allocator
                     .give(budget, UnixMillis(now))
                     .first()
