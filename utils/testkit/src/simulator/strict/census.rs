@@ -94,7 +94,10 @@ impl Census {
         if let Some(index) = known.iter().find(|index| is_same(&self.jobs[**index])) {
             // A replica's TTL is longer by the latency of its link.
             let job = &mut self.jobs[*index];
-            job.expires = job.expires.min(from_unix_ms(image.expires_at.0));
+            let expires = from_unix_ms(image.expires_at.0);
+            job.expires = job.expires.min(expires);
+            job.expires_last =
+                if job.dead_from.is_some() { job.expires_last.max(expires) } else { job.expires };
             return *index;
         }
         let index = self.jobs.len();
@@ -124,6 +127,7 @@ fn describe(image: &JobImage<'_>) -> Job {
         dead_from: pairs(DEAD_LETTER).find(|(name, _)| name == "from").map(|(_, queue)| queue),
         created: from_unix_ms(image.ctime.millis().0),
         expires: from_unix_ms(image.expires_at.0),
+        expires_last: from_unix_ms(image.expires_at.0),
         retry: image.retry.millis().0 * MS,
         replicate: image.replicate,
         samples: Vec::new(),

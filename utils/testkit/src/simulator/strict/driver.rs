@@ -298,7 +298,10 @@ impl Driver {
     fn finish_jobs(&mut self) {
         let start = self.cluster.now();
         let (mut handled, mut busy_at) = (BTreeSet::new(), start);
-        while self.cluster.now() < (busy_at + 2 * SECOND).min(start + FINISH_WITHIN) && !self.has_failed() {
+        // A task that has met a full queue pauses.
+        let has_task = self.cluster.calls.iter().any(|call| ["REPLAY", "MOVE"].contains(&call.name()));
+        let idle = if has_task { 5 * SECOND } else { 2 * SECOND };
+        while self.cluster.now() < (busy_at + idle).min(start + FINISH_WITHIN) && !self.has_failed() {
             let (now, mut queues) = (self.cluster.now(), BTreeSet::new());
             for index in self.cluster.census.live.clone() {
                 let job = &self.cluster.census.jobs[index];

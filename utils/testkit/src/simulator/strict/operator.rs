@@ -229,7 +229,9 @@ impl Operator {
                 if kind.is_exclusive() && !nodes_in(nodes).all(|node| cluster.responds(node)) {
                     return false;
                 }
-                if matches!(kind, Kind::Drain | Kind::Leave) {
+                // A full disk may have kept the end of an earlier drain out of nodes.conf.
+                let had_full_disk = self.timeline.entries.iter().any(|entry| entry.kind == Kind::DiskFull);
+                if matches!(kind, Kind::Drain | Kind::Leave) || kind.is_crash() && had_full_disk {
                     cluster.world.ask(node, &[b"CLUSTER", b"LEAVING", b"no"]);
                 }
                 return true;

@@ -10,9 +10,11 @@ impl<'a> Model<'a> {
     pub(super) fn check_failure_lists(&self) {
         for job in self.jobs.iter().filter(|job| !job.has_twin) {
             for call in job.effective(&["SHOW"]).filter(|call| call.has("HISTORY")) {
-                // An ended job has no history.
+                // An ended job has no history: "A dead letter inherits them".
                 let is_live = |shown: &&Reply| {
-                    field(shown, "state").and_then(Reply::text).is_some_and(|state| state != "acked")
+                    field(shown, "state")
+                        .and_then(Reply::text)
+                        .is_some_and(|state| ["wait-repl", "active", "queued"].contains(&state))
                 };
                 let Some(shown) = call.reply().filter(is_live) else { continue };
                 let Some(history) = field(shown, "history") else {

@@ -64,7 +64,7 @@ impl<'a> Model<'a> {
 
     fn check_eligible(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (family, at) = (self.family(job), delivery.at);
-        if at > job.expires + SKEW {
+        if at > job.expires_last + SKEW {
             self.blame(
                 "delivered-after-expiry",
                 job,

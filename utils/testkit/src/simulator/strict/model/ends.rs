@@ -374,19 +374,20 @@ impl<'a> Model<'a> {
             return false;
         }
         let policy = |field| self.policies.values(queue, field, born, at).lowest();
-        let room = policy("max-length")
-            .into_iter()
-            .chain(policy("max-bytes").map(|bytes| bytes / job.body.len()))
-            .min();
-        let others = self
-            .jobs
-            .iter()
-            .filter(|other| other.queue == queue && other.born() <= at && other.gone() >= born)
-            .count();
+        let present = || {
+            self.jobs
+                .iter()
+                .filter(|other| other.queue == queue && other.born() <= at && other.gone() >= born)
+        };
+        let (jobs, bytes) = (present().count(), present().map(|other| other.body.len()).sum::<usize>());
+        // A job that found no room is not seen.
+        let longest = self.families.iter().map(|family| family.body.len()).max().unwrap_or(0);
+        let is_full = policy("max-length").is_some_and(|most| jobs >= most)
+            || policy("max-bytes").is_some_and(|most| bytes + longest > most);
         let found_no_room = self.last_nack(job).is_some_and(|nack| {
             job.at(nack.sent).held & (1 << nack.node) == 0 && at <= nack.finished.saturating_add(SKEW)
         });
-        room.is_some_and(|room| others >= room) && !found_no_room
+        is_full && !found_no_room
     }
 
     pub(super) fn is_purged(&self, queue: &str, family: usize, created: u64, at: u64) -> bool {

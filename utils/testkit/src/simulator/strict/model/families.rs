@@ -139,6 +139,12 @@ pub fn join<'a>(families: &mut Vec<Family<'a>>, job: &'a Job, index: usize) -> O
         });
         // "A key or a schedule's time has one job per side", and one side may have begun earlier and finished later.
         families[at].sent = families[at].sent.min(job.created.saturating_sub(super::SKEW));
+        // A topic can retain and drop the schedule's own job before any node has shown it.
+        if let Some(due) = job.attribute("due").and_then(|due| due.parse().ok())
+            && job.queue != families[at].queue
+        {
+            families[at].sent = families[at].sent.min(super::super::history::from_unix_ms(due));
+        }
     }
     families[at].jobs.push(index);
     Some(at)
