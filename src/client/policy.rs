@@ -1,4 +1,4 @@
-//! Queue policy: QCONF.
+//! Queue policy and pauses: QCONF and PAUSE.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -64,7 +64,36 @@ impl Policy {
     }
 }
 
+/// What [`Client::pause_for`] stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PauseDirection {
+    /// New jobs are refused.
+    In,
+    /// Workers get no jobs.
+    Out,
+    /// Both.
+    All,
+}
+
 impl Client {
+    /// PAUSE … FOR: pauses a queue on all nodes for so long. A pause that ends later stays.
+    pub fn pause_for(
+        &mut self,
+        queue: impl AsRef<[u8]>,
+        span: Duration,
+        direction: PauseDirection,
+    ) -> Result<(), Error> {
+        let direction: &[u8] = match direction {
+            PauseDirection::In => b"in",
+            PauseDirection::Out => b"out",
+            PauseDirection::All => b"all",
+        };
+        let command =
+            words(&[b"PAUSE", queue.as_ref(), direction, b"BCAST", b"FOR", duration(span).as_bytes()]);
+        self.run(&command, Twice::Harmless, Duration::ZERO).map(drop)
+    }
+
     /// QCONF SET, for all nodes. A name that ends with `*` is a prefix.
     pub fn set_policy(&mut self, queue: impl AsRef<[u8]>, policy: &Policy) -> Result<(), Error> {
         if policy.words.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use disque::client::{AddOptions, Client, Error, Failure, GetOptions, Policy, Pool};
+use disque::client::{AddOptions, Client, Error, Failure, GetOptions, PauseDirection, Policy, Pool};
 
 use crate::client::{client, config, no_wait, pair};
 use crate::support::{PATIENCE, Server};
@@ -63,6 +63,42 @@ fn a_policy_is_set_read_and_deleted() -> Result<(), Error> {
     let fields = ["backoff", "retry", "ttl", "rate", "max-deliveries", "in-flight", "max-length"];
     assert_eq!(fields.map(|field| &*values[field]), ["1500ms..1h", "1500ms", "1h", "5/s", "3", "4", "5"]);
     assert_eq!((client.delete_policy("mail.*", &["rate"])?, client.delete_policy("mail.*", &[])?), (1, 6));
+    Ok(())
+}
+
+#[test]
+fn a_timed_pause_stops_its_direction_and_ends() -> Result<(), Error> {
+    let server = Server::start(&[]);
+    let (mut client, hour) = (client(&server), Duration::from_secs(3600));
+    client.pause_for("q", hour, PauseDirection::Out)?;
+    client.add_job("q", "x")?;
+    assert_eq!(bodies(&mut client, "q"), [""; 0]);
+    client.pause_for("q", hour, PauseDirection::In)?;
+    assert_eq!(client.add_job("q", "y").expect_err("paused").code(), Some("PAUSED"));
+    client.add_job("r", "z")?;
+    client.pause_for("r", Duration::from_millis(50), PauseDirection::All)?;
+    assert_eq!(client.get_jobs(&["r"], GetOptions::new().timeout(PATIENCE))?[0].body, b"z");
+    Ok(())
+}
+
+#[test]
+fn the_history_of_a_job_is_found_at_another_node() -> Result<(), Error> {
+    let (one, two) = pair();
+    let (mut asker, mut worker) = (client(&one), client(&two));
+    let id = worker.add_job_with("q", "x", &AddOptions::new().replicate(1))?;
+    assert_eq!(asker.history(&id)?, Some(Vec::new()));
+    bodies(&mut worker, "q");
+    worker.nack(&[id])?;
+    reject_next(&mut worker, "q");
+    wait_until("it is listed", || asker.dead_letters("q", 1).expect("a list").len() == 1);
+    let letter = asker.dead_letters("q", 1)?.remove(0);
+    let history = asker.history(&letter.id)?.expect("the other node has it");
+    let entries: Vec<_> =
+        history.iter().map(|each| (each.attempt, &*each.cause, each.reason.as_deref())).collect();
+    assert_eq!(entries, [(1, "nack", None), (2, "nack", Some("broken"))]);
+    assert!(history[0].failed_at <= history[1].failed_at);
+    worker.delete(&[letter.id])?;
+    assert_eq!(asker.history(&letter.id)?, None);
     Ok(())
 }
 

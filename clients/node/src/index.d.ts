@@ -158,6 +158,9 @@ export interface DeadLetter {
   failedAt: Date;
 }
 
+/** What a pause stops: new jobs, deliveries, or both. */
+export type PauseDirection = 'in' | 'out' | 'all';
+
 export interface FailedAttempt {
   attempt: number;
   failedAt: Date;
@@ -315,8 +318,8 @@ export class Disque {
   policy(queue: string): Promise<Record<keyof Policy, string>>;
   /** Resets these fields, or all if none is named. Resolves to how many were set. */
   deletePolicy(queue: string, ...fields: (keyof Policy)[]): Promise<number>;
-  /** PAUSE … FOR: stops deliveries on all nodes for so many milliseconds. A pause that ends later stays. */
-  pauseFor(queue: string, ms: number, options?: { direction?: 'in' | 'out' | 'all' }): Promise<void>;
+  /** PAUSE … FOR: pauses a queue on all nodes for so many milliseconds, by default its deliveries. A pause that ends later stays. */
+  pauseFor(queue: string, ms: number, options?: { direction?: PauseDirection }): Promise<void>;
   /** QBIND: `queue` gets each job that is added to `topic` and that matches `where`. */
   bind(topic: string, queue: string, options?: { where?: string }): Promise<void>;
   /** Resolves to whether the binding existed. */

@@ -126,7 +126,8 @@ class Blocking(ServerTest):
         eventually(lambda: client.dead_letters("q"), "it is listed")
         [letter] = client.dead_letters("q")
         history = client.history(letter.id)
-        self.assertEqual([(each.attempt, each.cause, each.reason) for each in history], [(1, "timeout", None), (2, "nack", "broken")])
+        entries = [(each.attempt, each.cause, each.reason) for each in history]
+        self.assertEqual(entries, [(1, "timeout", None), (2, "nack", "broken")])
         self.assertLessEqual(letter.failed_at.year - history[0].failed_at.year, 1)
         self.assertIsNone(client.history("D-00000000-000000000000000000000000-05a1"))
 

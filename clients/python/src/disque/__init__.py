@@ -31,7 +31,7 @@ from .errors import (
     Unsupported,
 )
 from .jobs import End, Job
-from .records import Binding, DeadLetter, FailedAttempt, Policy, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, PauseDirection, Policy, Schedule
 from .tasks import Task, TaskHandle
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
@@ -57,6 +57,7 @@ __all__ = [
     "NoSuchJob",
     "NotEnoughCopies",
     "OutOfMemory",
+    "PauseDirection",
     "Policy",
     "QueueFull",
     "QueuePaused",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
@@ -11,7 +11,7 @@ from . import _tracing
 from ._core import AddOptions, Core, Duration, add_timeout, duration, milliseconds, option_words, plain
 from ._nodes import Address
 from ._protocol import Call, Word, to_fields, to_text
-from .errors import CommitUnconfirmed, DisqueError, Loading, ReplyLost, Unreachable
+from .errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 
 log = logging.getLogger("disque")
@@ -157,15 +157,29 @@ def in_state(core: Core, command: str, queue: str, state: str, find: str | None 
 
 def history(core: Core, id: str) -> Call[list[FailedAttempt] | None]:
     """Only the holders of a job know it, so the nodes are asked in turn."""
-    if (shown := (yield from core.command(["SHOW", id, "HISTORY"], repeatable=True))) is None:
-        for node in core.pool.topology.members():
-            try:
-                shown = yield from core.command(["SHOW", id, "HISTORY"], repeatable=True, node=node)
-            except (Loading, ReplyLost, Unreachable) as error:
-                log.warning("one node could not be asked for job %s: %s", id, error)
+
+    def nodes() -> Iterator[Address | None]:
+        yield None
+        # The first command has connected, and so learned of them.
+        yield from core.pool.topology.members()
+
+    refusal = None
+    for node in nodes():
+        try:
+            shown = yield from core.command(["SHOW", id, "HISTORY"], repeatable=True, node=node)
+        except (Loading, ReplyLost, Unreachable) as error:
+            if node is None:
+                raise
+            log.warning("one node could not be asked for job %s: %s", id, error)
+        except Refused as error:
+            # A node of an earlier release refuses HISTORY.
+            refusal = error
+        else:
             if shown is not None:
-                break
-    return None if shown is None else [_failed_attempt(to_fields(entry)) for entry in to_fields(shown)["history"]]
+                return [_failed_attempt(to_fields(entry)) for entry in to_fields(shown)["history"]]
+    if refusal is not None:
+        raise refusal
+    return None
 
 
 def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:

@@ -1,0 +1,63 @@
+//! The attempt history of a job. Only its holders know it, so every node is asked.
+
+use std::time::{Duration, SystemTime};
+
+use super::jobs::unexpected;
+use super::{Client, Error, Fields, JobId, Reply, words};
+
+/// One failed delivery of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailedAttempt {
+    /// 1 for the first delivery.
+    pub attempt: u64,
+    /// When it failed.
+    pub failed_at: SystemTime,
+    /// `nack`, or `timeout` if the lease expired.
+    pub cause: String,
+    /// The line of the worker's reason that says what went wrong, cut to 256 bytes.
+    pub reason: Option<String>,
+}
+
+impl FailedAttempt {
+    fn from_reply(entry: &Reply) -> Option<FailedAttempt> {
+        let fields = Fields::from_reply(entry)?;
+        Some(FailedAttempt {
+            attempt: fields.number("attempt")?.unsigned_abs(),
+            failed_at: SystemTime::UNIX_EPOCH
+                + Duration::from_millis(fields.number("failed-at")?.unsigned_abs()),
+            cause: fields.text("cause")?,
+            reason: fields.text("reason"),
+        })
+    }
+}
+
+impl Client {
+    /// SHOW … HISTORY: the first and the last four failures of a job or dead letter, oldest first. `None` if no reachable node
+    /// knows it.
+    pub fn history(&mut self, id: &JobId) -> Result<Option<Vec<FailedAttempt>>, Error> {
+        let command = words(&[b"SHOW", &id.text(), b"HISTORY"]);
+        self.session()?;
+        let own = self.current.as_ref().expect("`session` has connected").peer();
+        let (mut histories, mut refusal) = (Vec::new(), None);
+        for node in self.config.topology.nodes_from(&own) {
+            match self.run_at(&node, &command) {
+                Ok(shown) if shown.is_nil() => {}
+                Ok(shown) => histories.push(history_in(&shown).ok_or_else(|| unexpected(&command, &shown))?),
+                // A node of an earlier release refuses HISTORY, and may hold the job.
+                Err(error) if error.code() == Some("ERR") => refusal = Some(error),
+                Err(error) if error.is_passing() && node.id != own.id => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if let Some(error) = refusal.filter(|_| histories.is_empty()) {
+            return Err(error);
+        }
+        // A replica may not know of the latest failure yet.
+        Ok(histories.into_iter().max_by_key(|history| history.last().map(|failure| failure.attempt)))
+    }
+}
+
+fn history_in(shown: &Reply) -> Option<Vec<FailedAttempt>> {
+    Fields::from_reply(shown)?.get("history")?.elements()?.iter().map(FailedAttempt::from_reply).collect()
+}
