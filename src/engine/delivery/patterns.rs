@@ -3,6 +3,8 @@
 //! The queue table indexes the matching queues (`store/queue_table/prefixes.rs`). A worker that finds nothing waits under its
 //! prefix, and joins the line of a queue when that queue has a job for it, here or on another node. From there on it is served
 //! like a worker that had named the queue. While workers wait, this node asks the others once a second which queues have jobs.
+//!
+//! A node names its oldest queues, and the others in turn: the oldest may be held back by their rates for as long as they have jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +23,7 @@ use crate::engine::store::Store;
 use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
 use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::line::WaiterKey;
+use crate::engine::store::queue_table::prefixes::Position;
 use crate::types::{Millis, NodeId, NodeIndex, UnixMillis};
 
 /// How long NOHANG waits in a cluster: enough to hear of the queues of other nodes, and to fetch a job from one.
@@ -71,6 +74,8 @@ struct Pattern {
     askers: BTreeSet<NodeId>,
     /// The queues with jobs that other nodes have named since they were asked.
     names: BTreeSet<Box<[u8]>>,
+    /// For each node that has asked, the last of the younger queues that was named to it.
+    named_until: BTreeMap<NodeId, Position>,
     asked_at: UnixMillis,
     used_at: UnixMillis,
     /// Its entry in [`Patterns::due`].
@@ -164,7 +169,7 @@ impl Patterns {
                     .nodes
                     .find_member(&node)
                     .into_iter()
-                    .for_each(|node| send_names(store, node, &prefix, out));
+                    .for_each(|node| pattern.send_names(store, node, &prefix, out));
             }
             let expiry = pattern.used_at + INDEX_LIFETIME;
             if !pattern.waiters.is_empty() {
@@ -185,7 +190,7 @@ impl Patterns {
     fn ask_names(&mut self, store: &mut Store, sender: NodeIndex, prefix: &[u8], out: &mut Effects) {
         let pattern = self.touch(store, prefix, INDEX_SLOTS);
         if pattern.is_indexed {
-            send_names(store, sender, prefix, out);
+            pattern.send_names(store, sender, prefix, out);
         } else {
             pattern.askers.insert(store.nodes.id(sender));
         }
@@ -193,6 +198,16 @@ impl Patterns {
 }
 
 impl Pattern {
+    /// Tells a node which matching queues have jobs: those with the oldest jobs, and the next of the others.
+    fn send_names(&mut self, store: &mut Store, to: NodeIndex, prefix: &[u8], out: &mut Effects) {
+        let node = store.nodes.id(to);
+        let named_until = self.named_until.remove(&node);
+        if let Some(oldest_until) = send_names_after(store, to, prefix, None, out) {
+            let last = send_names_after(store, to, prefix, named_until.max(Some(oldest_until)), out);
+            self.named_until.extend(last.map(|last| (node, last)));
+        }
+    }
+
     fn ask_other_nodes(&mut self, store: &mut Store, prefix: &[u8], out: &mut Effects) {
         if self.asked_at + ASK_EVERY <= store.rt.now {
             self.asked_at = store.rt.now;
@@ -392,8 +407,11 @@ impl Delivery {
         names.retain(|name| name.starts_with(prefix));
         names.truncate(MOST_QUEUES);
         let room = MOST_QUEUES.saturating_sub(pattern.names.len());
-        pattern.names.extend(names.iter().take(room).cloned());
+        let others = names.split_off(room.min(names.len()));
+        pattern.names.extend(names.iter().cloned());
         let workers: Vec<WaiterKey> = pattern.waiters.values().take(JOINS_PER_MESSAGE).copied().collect();
+        // A worker leaves all lines with its next job, and joins again only those of the names that are remembered.
+        self.pull_from(store, sender, &others, out);
         if workers.is_empty() {
             return self.pull_from(store, sender, &names, out);
         }
@@ -416,9 +434,15 @@ fn open_queue(store: &mut Store, name: &[u8]) -> QueueId {
     id
 }
 
-/// Tells a node which matching queues have jobs, those with the oldest jobs first.
-fn send_names(store: &mut Store, to: NodeIndex, prefix: &[u8], out: &mut Effects) {
-    let (mut names, mut position) = (Vec::<Box<[u8]>>::new(), None);
+/// Names the queues with jobs after this position, by age. Returns the position of the last one if more follow.
+fn send_names_after(
+    store: &mut Store,
+    to: NodeIndex,
+    prefix: &[u8],
+    mut position: Option<Position>,
+    out: &mut Effects,
+) -> Option<Position> {
+    let mut names = Vec::<Box<[u8]>>::new();
     while names.len() < MOST_QUEUES
         && let Some((age, queue)) = store.queues.next_by_age(prefix, position, &store.jobs)
     {
@@ -429,4 +453,5 @@ fn send_names(store: &mut Store, to: NodeIndex, prefix: &[u8], out: &mut Effects
         let prefix = prefix.to_vec().into();
         store.nodes.send(to, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
     }
+    position.filter(|_| store.queues.next_by_age(prefix, position, &store.jobs).is_some())
 }

@@ -7,7 +7,7 @@
 //! that is empty, open and without waiting clients has an entry in `idle`.
 
 pub(crate) mod ledger;
-mod prefixes;
+pub(crate) mod prefixes;
 pub(crate) mod scan_order;
 
 use std::collections::BTreeSet;

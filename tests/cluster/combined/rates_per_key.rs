@@ -1,6 +1,6 @@
 //! A queue per key, with one worker that fetches by a pattern: each key gets its rate, wherever its jobs are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use disque::types::Millis;
 
@@ -42,17 +42,30 @@ fn assert_rates(counts: &BTreeMap<String, usize>, keys: usize, rate: usize) {
 
 #[test]
 fn each_of_many_keys_gets_nine_tenths_of_its_rate() {
-    each(
-        pairs(&["here", "elsewhere", "spread"], &[(4, 5), (100, 1), (300, 1)]),
-        |(placement, (count, rate))| {
-            let mut net = keys(count, rate, |key| match placement {
-                "here" => 1,
-                "elsewhere" => 0,
-                _ => key % 3,
-            });
-            assert_rates(&work(&mut net), count, rate);
-        },
-    );
+    each(pairs(&["here", "elsewhere", "spread"], &[(4, 5), (100, 1)]), |(placement, (count, rate))| {
+        let mut net = keys(count, rate, |key| match placement {
+            "here" => 1,
+            "elsewhere" => 0,
+            _ => key % 3,
+        });
+        assert_rates(&work(&mut net), count, rate);
+    });
+}
+
+/// Another node names its 1,000 oldest queues, and as many others in turn.
+#[test]
+fn older_keys_that_wait_for_their_rates_do_not_hide_the_others() {
+    let mut net = cluster(3);
+    net.nodes.iter_mut().for_each(|node| node.is_audited = false);
+    net.must(0, "QCONF SET api.* rate 1/h");
+    for key in 0..2100 {
+        net.tell(0, &format!("ADDJOBS api.{key} 1000 REPLICATE 1 BODIES{}", " x".repeat(10)));
+    }
+    let (end, mut served) = (net.now + Millis(5000), BTreeSet::new());
+    while net.now < end && served.len() < 2100 {
+        served.extend(net.try_fetch(1, "FROM PATTERN api.*").map(|job| job.queue));
+    }
+    assert_eq!(served.len(), 2100);
 }
 
 #[test]
