@@ -103,6 +103,8 @@ pub enum Record<'a> {
         records: u64,
     },
     /// How a job ended. Outlives the job, and says nothing about it but that it is over.
+    ///
+    /// With `until` 0 it is no outcome: its extras, if it has any, are the failures of a live job.
     Trace {
         /// Which job.
         id: JobId,

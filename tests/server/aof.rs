@@ -608,3 +608,36 @@ fn a_controlled_restart_that_fails_can_be_tried_again() {
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(fs::read_to_string(&conf).expect("it is text"), text);
 }
+
+#[test]
+fn failures_of_a_large_job_are_logged_without_its_body_and_survive_a_restart() {
+    let dir = Scratch::new();
+    let server = start(dir.path(), "");
+    let mut client = server.connect();
+    client.send(&["ADDJOB", "q", &"x".repeat(100_000), "0", "MAXDELIVERIES", "4"]);
+    let id = text(&client.reply());
+    for reason in ["", "REASON second", ""] {
+        client.run("GETJOB FROM q");
+        assert_eq!(client.run(&format!("NACK {id} DELAY 0 {reason}")), Value::Int(1));
+    }
+    let history = |client: &mut Connection| match client.run(&format!("SHOW {id} HISTORY")) {
+        Value::Array(fields) => fields.into_iter().skip_while(|name| *name != Value::bulk("history")).nth(1),
+        other => panic!("not a job: {other:?}"),
+    };
+    let before = history(&mut client);
+    assert!(matches!(&before, Some(Value::Array(entries)) if entries.len() == 3), "{before:?}");
+    let size = info_number(&mut client, "aof_current_size");
+    assert!((100_000..110_000).contains(&size), "{size}");
+    kill(server);
+
+    let server = start(dir.path(), "");
+    let mut client = server.connect();
+    wait_until("it has loaded its files", || client.run("PING") == Value::status("PONG"));
+    assert_eq!(
+        (history(&mut client), shown(&mut client, &id, "last-error")),
+        (before, Value::bulk("second"))
+    );
+    client.run("GETJOB FROM q");
+    client.run(&format!("NACK {id}"));
+    assert_eq!((client.run("QLEN q.dead"), client.run("DEBUG AUDIT")), (Value::Int(1), Value::ok()));
+}

@@ -12,9 +12,14 @@ use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
 use super::progress::earlier_attempts;
 use crate::engine::runtime::handles::JobIndex;
-use crate::types::Extras;
 use crate::types::attempts::{self, FailedAttempt, FailureCause};
 use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, TIMEOUTS, Tag};
+use crate::types::{Extras, JobId};
+
+/// The extras that change when a job fails. The AOF can hold them in a record of their own.
+pub(super) const FAILURE_TAGS: [Tag; 4] = [TIMEOUTS, DELIVERIES, LAST_ERROR, HISTORY];
+/// From this length on, a body is not logged again with each failure. Shorter ones are, since 0.4.0 reads only that form.
+const LARGE_BODY: usize = 4096;
 
 impl Store {
     /// How often the job was delivered in vain, as far as this node knows.
@@ -95,7 +100,18 @@ impl Store {
             return;
         }
         self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
-        self.mark_changed(index, Change::New);
+        let is_large = self.jobs[index].body.bytes().is_ok_and(|body| body.len() >= LARGE_BODY);
+        self.mark_changed(index, if is_large { Change::Failures } else { Change::New });
+    }
+
+    /// Takes in the AOF record of a job's failures.
+    pub(super) fn restore_failures(&mut self, id: &JobId, logged: &Extras<'_>) {
+        let Some(index) = self.jobs.find(id).filter(|index| self.jobs[*index].phase != Phase::Ended) else {
+            return;
+        };
+        for (tag, value) in logged.iter().filter(|(tag, _)| FAILURE_TAGS.contains(tag)) {
+            self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
+        }
     }
 
     /// Whether a job may get this text in place of the one that it has under the tag.

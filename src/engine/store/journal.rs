@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 
 use super::Store;
+use super::failures::FAILURE_TAGS;
 use super::job::Job;
 use super::phase::Phase;
 use crate::aof::{Acked, Entry, JobRecord, Record, Standing};
@@ -55,6 +56,8 @@ pub(crate) enum Change {
     Owner,
     /// Those, and who may hold it.
     Holders,
+    /// Those, and what is known of its failures. See [`FAILURE_TAGS`].
+    Failures,
     /// It is new to the file.
     New,
 }
@@ -182,7 +185,7 @@ impl Store {
         {
             let known = change != Change::New && job.phase != Phase::Ended;
             if known {
-                if change == Change::Holders {
+                if change >= Change::Holders {
                     nodes.clear();
                     nodes.extend(self.ids_of(job.holders()));
                     let holders = Cow::Borrowed(&nodes[..]);
@@ -191,6 +194,9 @@ impl Store {
                 let hold = if job.is_at_most_once() { Hold::Policy } else { Hold::No };
                 let requeue_at = self.journal.wall_time(job.requeue_at);
                 log.add(&Record::Standing(Standing { requeue_at, ..standing_of(job) }), hold);
+                if change == Change::Failures {
+                    log.add(&failures_record(job.id, self.jobs.extras(job)), Hold::Policy);
+                }
             } else {
                 self.with_record(job, &mut nodes, |record| log.add(&record, Hold::Policy));
             }
@@ -296,6 +302,13 @@ impl Store {
             Walk::Done => Walk::Done,
         }
     }
+}
+
+/// The failures of a live job, in the form of an outcome that has expired. Releases up to 0.4.0 load it without effect.
+fn failures_record(id: JobId, all: &Extras<'_>) -> Record<'static> {
+    let mut extras = Extras::NONE;
+    all.iter().filter(|(tag, _)| FAILURE_TAGS.contains(tag)).for_each(|(tag, value)| extras.set(tag, value));
+    Record::Trace { id, until: UnixMillis(0), extras }
 }
 
 fn standing_of(job: &Job) -> Standing {

@@ -91,6 +91,9 @@ impl Store {
                 self.flush_jobs();
                 self.forget_restored_pauses();
             }
+            Record::Trace { id, until: UnixMillis(0), extras } if !extras.is_empty() => {
+                self.restore_failures(&id, &extras);
+            }
             Record::Trace { id, until, extras } => self.restore_outcome(id, until, &extras),
             Record::Slots { key } => self.jobs.adopt_key(key),
             Record::End { .. } => {}
