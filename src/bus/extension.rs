@@ -55,7 +55,7 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::Withdrawn { job, ref others } => {
             (job, with(24, 0, PART_OF, &others.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>()))
         }
-        Message::Shipped { ref queue } => (NO_JOB, with(25, 0, ENDED_IN, queue)),
+        Message::Shipped { ref queue, is_partial } => (NO_JOB, with(25, is_partial.into(), ENDED_IN, queue)),
         Message::OrderIncomplete { request, cause } => {
             (NO_JOB, with(26, request, CAUSE, &cause.to_le_bytes()))
         }
@@ -114,7 +114,7 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
             let others = extras.get(PART_OF)?.as_chunks().0.iter().copied().map(JobId::from_bytes);
             Message::Withdrawn { job, others: others.collect() }
         }
-        25 => Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into() },
+        25 => Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into(), is_partial: number != 0 },
         26 => Message::OrderIncomplete { request: number, cause: extras.number(CAUSE)? },
         30 => Message::Progress { job, earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
         34 => Message::NeedBody { job },
@@ -145,7 +145,7 @@ mod tests {
             Message::ProbeReply { follows_policies: true, reached: 63 },
             Message::Release { job, delay: Millis(7) },
             Message::Released { job },
-            Message::Shipped { queue: b"q".into() },
+            Message::Shipped { queue: b"q".into(), is_partial: true },
             Message::OrderIncomplete { request: 7, cause: 2 },
             Message::Withdrawn { job, others: vec![other, JobId::from_bytes([3; 24])] },
             Message::InTransit { job },

@@ -437,6 +437,8 @@ messages! {
     Shipped {
         /// The queue.
         queue: Cow<'a, [u8]>,
+        /// Whether it has skipped a job because the filter needs a body that cannot be read.
+        is_partial: bool,
     } = "SHIPPED", EXTENSIONS, Immediate;
     /// The sender has left out jobs that ORDER asked for. Precedes its ORDERDONE.
     OrderIncomplete {

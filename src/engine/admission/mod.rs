@@ -5,5 +5,5 @@ pub(crate) mod admit;
 pub(crate) mod origin;
 pub(crate) mod owned;
 pub(crate) mod room;
-mod targets;
+pub(crate) mod targets;
 pub(crate) mod unique;

@@ -10,6 +10,7 @@ use crate::engine::api::request::AddJob;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
+use crate::engine::store::job::Job;
 use crate::engine::store::policy::map::{Bindings, QueuePolicy};
 use crate::engine::store::tenants::Usage;
 use crate::types::extras::{GROUP, Pairs, STAYS, TARGET_TTLS, TARGETS};
@@ -133,7 +134,7 @@ fn bound_queues<'a>(
 ) -> Vec<Vec<&'a [u8]>> {
     let body = match content {
         Content::Source(source) if store.jobs[source].body.spilled().is_some() => {
-            // A dead letter or a status check cannot wait for the disk. It goes to each queue that may want it.
+            // A dead letter or a status check cannot wait for the disk. It lists each queue that may want it: see `unwanted_by`.
             store.body_for_filters(&store.jobs[source]).and_then(Result::ok).unwrap_or_else(JsonBody::unknown)
         }
         Content::Own | Content::Source(_) => JsonBody::new(job.body.bytes()),
@@ -142,6 +143,29 @@ fn bound_queues<'a>(
     let bindings = store.queues.policies.bindings(job.queue);
     let followed = bindings.filter(|all| all.any().is_some_and(|one| origin.follows(one, job.queue)));
     followed.map(|bindings| bindings.queues_for(&job.extras, &body)).collect()
+}
+
+/// The queues that a dead letter or status check may list only because its body was on disk when it entered its topic.
+///
+/// `None` until that body has been fetched. If it cannot be read, every listed queue gets the job.
+pub(crate) fn unwanted_by(store: &Store, job: &Job) -> Option<BTreeSet<Box<[u8]>>> {
+    let (topic, extras) = (store.queues.name(job.queue), store.jobs.extras(job));
+    if !is_derived(extras) || !routes_by_body(store, topic) {
+        return Some(BTreeSet::new());
+    }
+    let body = store.body_for_filters(job)?.unwrap_or_else(|_| JsonBody::unknown());
+    let queues_for = |body: &JsonBody<'_>| -> BTreeSet<&[u8]> {
+        let bindings = store.queues.policies.bindings(topic);
+        let followed =
+            bindings.filter(|all| all.any().is_some_and(|one| Origin::DeadLetter.follows(one, topic)));
+        followed.flat_map(|bindings| bindings.queues_for(extras, body)).collect()
+    };
+    Some(
+        queues_for(&JsonBody::unknown())
+            .difference(&queues_for(&body))
+            .map(|queue| (*queue).into())
+            .collect(),
+    )
 }
 
 /// Whether a binding of the topic has a filter with BODY.

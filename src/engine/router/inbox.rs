@@ -226,7 +226,9 @@ impl Engine {
             Message::ProbeReply { follows_policies, reached } => {
                 features.joining.probe_answered(store, sender, (follows_policies, reached), out)
             }
-            Message::Shipped { queue } => features.moves.shipment_ended(store, sender, &queue),
+            Message::Shipped { queue, is_partial } => {
+                features.moves.shipment_ended(store, sender, &queue, is_partial)
+            }
             Message::OrderIncomplete { request, cause } => features.bulk.incomplete_message(request, cause),
             Message::Withdrawn { job, others } => replicator.batch_withdrawn(store, job, &others),
             Message::DeletionsStored { until, digest } => {

@@ -2,6 +2,7 @@
 //!
 //! Few jobs of a long queue may match, so a node goes through its job table in pieces first, and then takes the matches by age.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use super::moving::TICK;
@@ -33,11 +34,13 @@ pub(crate) struct Matches {
     filter: Option<Filter>,
     scan: JobScan,
     found: BTreeSet<(Ctime, JobId)>,
+    /// Whether a job may match whose body cannot be read.
+    pub(super) has_unreadable: bool,
 }
 
 impl Matches {
     pub(crate) fn new(filter: Option<Filter>) -> Matches {
-        Matches { filter, scan: JobScan::START, found: BTreeSet::new() }
+        Matches { filter, scan: JobScan::START, found: BTreeSet::new(), has_unreadable: false }
     }
 
     pub(super) fn is_searching(&self) -> bool {
@@ -62,9 +65,12 @@ impl Matches {
         let by_body = self.filter.as_ref().filter(|filter| filter.reads_body()).zip(self.scan.cursor());
         let end = by_body.and_then(|(filter, cursor)| store.filterable_slots((cursor, slots), filter, waits));
         let jobs = &store.jobs;
+        let verdict = |job: &Job| self.filter.as_ref().map_or(Ok(true), |filter| store.verdict(job, filter));
+        let is_unreadable = Cell::new(false);
         let found = self.scan.next_before(jobs, slots, end, |job| {
-            waits(job) && self.filter.as_ref().is_none_or(|filter| store.passes(job, filter))
+            waits(job) && verdict(job).inspect_err(|_| is_unreadable.set(true)).unwrap_or(false)
         });
+        self.has_unreadable |= is_unreadable.get();
         self.found.extend(found.into_iter().map(|job| jobs[job].order()));
     }
 
@@ -118,6 +124,7 @@ impl Shipments {
             && !is_known
             && self.0.len() < MOST_SHIPMENTS
         {
+            store.forget_failed_reads();
             self.0.push(Shipment {
                 to,
                 queue: queue.into(),
@@ -152,7 +159,10 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
     if jobs.is_empty() {
         shipment.next_at = store.rt.now + SEARCH_PAUSE;
         if !shipment.matches.is_searching() {
-            let end = Message::Shipped { queue: shipment.queue.to_vec().into() };
+            let end = Message::Shipped {
+                queue: shipment.queue.to_vec().into(),
+                is_partial: shipment.matches.has_unreadable,
+            };
             store.send_if_supported(NodeSet::only(to), &end, out);
         }
         return shipment.matches.is_searching();

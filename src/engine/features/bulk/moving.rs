@@ -11,7 +11,8 @@
 //!
 //! A MOVE is complete only if every other node has said that it has sent its jobs. It is partial if one is out of reach in the
 //! end, or if this node begins to leave: a leaving node must not fetch jobs. A dead letter stays if the user that started the
-//! MOVE may not write to its original queue, and that makes the MOVE partial too.
+//! MOVE may not write to its original queue, and that makes the MOVE partial too. So does a body that a filter needs and that cannot
+//! be read.
 
 use std::collections::BTreeSet;
 
@@ -90,8 +91,8 @@ struct Task {
     /// `None`: each job goes back to the queue that it died in.
     to: Option<Box<[u8]>>,
     restriction: Option<Box<Restriction>>,
-    /// Whether a job stays because the user may not write to its destination.
-    has_denied: bool,
+    /// Whether a job stays because the user may not write to its destination, or another node cannot read its body.
+    has_skipped: bool,
     /// The search for the jobs that the filter lets pass, if there is a filter.
     matches: Option<Matches>,
     /// Younger jobs stay.
@@ -108,8 +109,8 @@ struct Task {
     is_running: bool,
     /// Whether it has ended although jobs may be left.
     is_partial: bool,
-    /// The jobs that stay because they are larger than the destination.
-    too_large: BTreeSet<JobId>,
+    /// The jobs that stay because they are larger than the destination, or its bindings cannot read their bodies.
+    refused: BTreeSet<JobId>,
     /// The nodes that have sent all their jobs.
     shipped: NodeSet,
     next_at: UnixMillis,
@@ -155,6 +156,7 @@ impl Moves {
                 if !task_limit::make_room(tasks, restriction.as_deref()) {
                     return Reply::Refused(Refusal::TooManyMoves);
                 }
+                store.forget_failed_reads();
                 let created_until = store.close_generation(from);
                 // Without a rate the first batch goes at once.
                 let (rate, start) =
@@ -163,7 +165,7 @@ impl Moves {
                     from: from.into(),
                     to: to.map(Into::into),
                     restriction,
-                    has_denied: false,
+                    has_skipped: false,
                     matches: filter.as_deref().map(|filter| Matches::new(Some(filter.clone()))),
                     created_until,
                     left: *count,
@@ -174,7 +176,7 @@ impl Moves {
                     refusal: None,
                     is_running: true,
                     is_partial: false,
-                    too_large: BTreeSet::new(),
+                    refused: BTreeSet::new(),
                     shipped: NodeSet::EMPTY,
                     next_at: store.rt.now,
                     last_job_at: store.rt.now,
@@ -211,9 +213,16 @@ impl Moves {
     }
 
     /// A node has sent all jobs of a queue that this node asked for.
-    pub(crate) fn shipment_ended(&mut self, store: &mut Store, sender: NodeIndex, queue: &[u8]) {
+    pub(crate) fn shipment_ended(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        queue: &[u8],
+        is_partial: bool,
+    ) {
         for task in self.tasks.iter_mut().filter(|task| task.is_running && *task.from == *queue) {
             task.shipped.insert(sender);
+            task.has_skipped |= is_partial;
             if let Collection::Awaits { nodes, .. } = &mut task.collection {
                 nodes.remove(sender);
                 task.next_at = store.rt.now;
@@ -282,8 +291,11 @@ fn move_some(store: &mut Store, replicator: &mut Replicator, task: &mut Task, ou
             continue;
         }
         task.refusal = move_job(store, replicator, job, &to, out).err();
-        if task.refusal.take_if(|why| *why == room::NEVER_FITS).is_some() {
-            task.too_large.insert(store.jobs[job].id);
+        let is_unreadable = || matches!(store.body_for_filters(&store.jobs[job]), Some(Err(_)));
+        let is_final =
+            |why: &mut Refusal| *why == room::NEVER_FITS || *why == Refusal::BodyBeingRead && is_unreadable();
+        if task.refusal.take_if(is_final).is_some() {
+            task.refused.insert(store.jobs[job].id);
             continue;
         }
         if task.refusal.is_some() {
@@ -338,14 +350,14 @@ fn next_to_move(store: &mut Store, task: &mut Task) -> Option<(JobIndex, Vec<u8>
         let to =
             task.to.as_deref().or(died_in(store.jobs.extras(job)).filter(|queue| *queue != &*task.from))?;
         if task.restriction.as_ref().is_some_and(|restriction| !restriction.may_write(to)) {
-            task.has_denied = true;
+            task.has_skipped = true;
             return None;
         }
         let is_early = keeps_order
             && store.jobs.member(index).is_some_and(|member| {
                 store.jobs.groups().before(member).any(|earlier| store.jobs[earlier].phase == Phase::Standby)
             });
-        let stays = is_early || store.is_purged(job) || task.too_large.contains(&job.id);
+        let stays = is_early || store.is_purged(job) || task.refused.contains(&job.id);
         (job.ctime <= task.created_until && !stays).then(|| (index, to.to_vec()))
     };
     if let Some(matches) = &mut task.matches {
@@ -378,8 +390,10 @@ fn ask_for_more_to_move(store: &mut Store, task: &mut Task, out: &mut Effects) {
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked =
             if task.matches.is_some() { answering.intersection(store.nodes.responsive()) } else { answering };
-        task.is_partial =
-            !asked.contains_all(store.nodes.members()) || !task.too_large.is_empty() || task.has_denied;
+        task.is_partial = !asked.contains_all(store.nodes.members())
+            || !task.refused.is_empty()
+            || task.has_skipped
+            || task.matches.as_ref().is_some_and(|matches| matches.has_unreadable);
         task.is_running = false;
         return;
     }

@@ -18,9 +18,11 @@ use std::sync::Arc;
 
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
+use crate::engine::admission::targets;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::request::AddJob;
 use crate::engine::features::bulk::moving;
+use crate::engine::replication::ends::collect;
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
@@ -29,6 +31,7 @@ use crate::engine::store::derived::is_derived;
 use crate::engine::store::job::Job;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::Cause;
+use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::memory::bodies::SHARED_FROM;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{Pairs, STAYS, TARGET_TTLS, TARGETS};
@@ -39,6 +42,8 @@ use crate::types::{Body, BodyArg, Derivation, EndReason, JobId, Millis, NodeInde
 const MOST_AT_ONCE: usize = 200;
 /// After what time the pass is repeated if it has met jobs that it could not hand off yet.
 const LOOK_AGAIN: Millis = Millis(1000);
+/// After what time a parent asks for its spilled body again, in case another fetch was running.
+const ASK_FOR_BODY_AGAIN: Millis = Millis(50);
 
 /// How many bound queues of a large topic are looked up together.
 const PREFETCHED: usize = 32;
@@ -103,12 +108,20 @@ impl MissedBindings {
 
 /// A job for a topic is due.
 pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
+    let Some(unwanted) = targets::unwanted_by(store, &store.jobs[index]) else {
+        store.want_bodies_from(index);
+        return store.set_due(index, Due::In(ASK_FOR_BODY_AGAIN));
+    };
     // After a takeover the former owner may have made the same jobs.
     let is_first = store.jobs[index].term() == 0;
     let jobs = make_bound_jobs(store, replicator, index, None);
     // They make their replicas when they hear of this, and only then know the jobs that are queued.
     replicator.end_known(store, index, EndReason::Distributed, out);
     for job in jobs {
+        if !unwanted.is_empty() && unwanted.contains(store.queues.name(store.jobs[job].queue)) {
+            withdraw(store, job, out);
+            continue;
+        }
         let (holders, lacks_copies) = (store.jobs[job].holders(), store.jobs[job].lacks_copies());
         store.queue(job, Cause::First);
         if lacks_copies {
@@ -118,6 +131,17 @@ pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: Job
         if !is_first || holders.len() > u32::from(store.jobs[job].replicate) {
             ownership::report(store, holders, job);
         }
+    }
+}
+
+/// Ends a bound job before it is queued. It had to be made, since the other holders make theirs from the parent's list.
+#[cold]
+fn withdraw(store: &mut Store, job: JobIndex, out: &mut Effects) {
+    if store.jobs[job].is_shared() {
+        store.acknowledged_elsewhere(job, Some(EndReason::Cancelled));
+        collect::collect(store, job, out);
+    } else {
+        store.drop_record(job);
     }
 }
 

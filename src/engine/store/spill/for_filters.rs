@@ -1,6 +1,6 @@
 //! Bodies for filters with BODY: how many one step parses, and a small cache of spilled ones.
 //!
-//! JSCAN, MOVE and admission cannot wait for the disk, but all of them try again. One that meets a spilled body asks for it and
+//! JSCAN, MOVE, admission and fan-out cannot wait for the disk, but all of them try again. One that meets a spilled body asks for it and
 //! for those that it will need next, and finds them here later.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,7 +9,10 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::spill::{Fetch, Purpose};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived;
 use crate::engine::store::job::Job;
+use crate::engine::store::lifecycle::due::Due;
+use crate::engine::store::phase::Phase;
 use crate::types::{Filter, JobId, JsonBody, Millis, PendingBody, ReadFailure, SpilledBody, UnixMillis};
 
 /// A piece of a scan ends with the body that reaches so many bytes.
@@ -69,11 +72,20 @@ impl Store {
 
     /// Whether a job within [`Store::filterable_slots`] passes. One whose body cannot be read does not.
     pub(crate) fn passes(&self, job: &Job, filter: &Filter) -> bool {
+        self.verdict(job, filter).unwrap_or(false)
+    }
+
+    /// The same, but an error if it depends on a body that cannot be read.
+    pub(crate) fn verdict(&self, job: &Job, filter: &Filter) -> Result<bool, ReadFailure> {
         let extras = self.jobs.extras(job);
         if !filter.reads_body() {
-            return filter.admits(extras);
+            return Ok(filter.admits(extras));
         }
-        matches!(self.body_for_filters(job), Some(Ok(body)) if filter.admits_job(extras, &body))
+        match self.body_for_filters(job) {
+            Some(Ok(body)) => Ok(filter.admits_job(extras, &body)),
+            Some(Err(failure)) if filter.admits_job(extras, &JsonBody::unknown()) => Err(failure),
+            Some(Err(_)) | None => Ok(false),
+        }
     }
 
     /// How far a scan from `cursor` can apply a filter with BODY in this step: the slot before which it must stop, if any.
@@ -114,6 +126,15 @@ impl Store {
         self.want_bodies(wanted);
     }
 
+    /// Lets bodies that could not be read be fetched again.
+    pub(crate) fn forget_failed_reads(&mut self) {
+        let FilterBodies { cached, order, bytes, .. } = &mut self.spiller.for_filters;
+        for (_, read) in cached.extract_if(.., |_, read| read.failure().is_some()) {
+            *bytes -= cost(read.wanted());
+        }
+        order.retain(|job| cached.contains_key(job));
+    }
+
     fn want_bodies(&mut self, jobs: Vec<JobIndex>) {
         let bodies = &mut self.spiller.for_filters;
         if !bodies.is_fetching && !jobs.is_empty() {
@@ -147,6 +168,15 @@ impl Store {
 
     /// The reads of a fetch are complete.
     pub(crate) fn bodies_for_filters_came(&mut self, reads: Vec<PendingBody>) {
+        for read in &reads {
+            // A fan-out that waited for its next look could find the body evicted again.
+            let waits = |job: &Job| {
+                job.phase == Phase::AwaitingFanOut && job.is_owned() && is_derived(self.jobs.extras(job))
+            };
+            if let Some(index) = self.jobs.find(&read.job()).filter(|index| waits(&self.jobs[*index])) {
+                self.set_due(index, Due::In(Millis(0)));
+            }
+        }
         let bodies = &mut self.spiller.for_filters;
         (bodies.is_fetching, bodies.expires_at) = (false, Some(self.rt.now + LIFETIME));
         self.rt.work_by(self.rt.now + LIFETIME);
