@@ -133,7 +133,9 @@ fn a_stack_trace_is_summarized_in_lists_and_shown_in_full_by_show() {
         assert!(output.contains(" KeyError: \"é\"\n") && !output.contains("Traceback"), "{output}");
     }
     let json = disque(&["--json", "--cluster", "failed"], &server).1;
-    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).expect("JSON")["letters"][0]["error"], trace);
+    let letter = &serde_json::from_str::<serde_json::Value>(&json).expect("JSON")["letters"][0];
+    assert_eq!(letter["error"], trace);
+    assert!(letter["first_failed_seconds_ago"].as_u64().is_some_and(|ago| ago < 86_400), "{letter}");
     let (_, shown) = disque(&["--no-raw", "SHOW", &retrying], &server);
     let margin = " ".repeat("additional-deliveries: ".len());
     let lines = format!(

@@ -79,7 +79,7 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
             let newest = node.ask(&[b"QPEEK".as_slice(), &queue, b"-20"])?;
             for row in newest.elements().unwrap_or_default() {
                 let Some(id) = row.elements().and_then(|row| row.get(1)?.bytes()) else { continue };
-                letters.push(node.ask(&[b"SHOW".as_slice(), id])?);
+                letters.push(show_with_history(node, id)?);
             }
         }
     }
@@ -109,6 +109,14 @@ pub(super) fn failed(cluster: &Cluster, address: Option<&String>) -> Result<Exit
         }
     }
     Ok(if counts.is_empty() && missing.is_empty() { Exit::Success } else { Exit::Refused })
+}
+
+/// A node of an earlier release refuses HISTORY.
+fn show_with_history(node: &mut Node, id: &[u8]) -> Result<Reply, Fault> {
+    match node.ask(&[b"SHOW".as_slice(), id, b"HISTORY"]) {
+        Err(Fault::Refused(_)) => node.ask(&[b"SHOW".as_slice(), id]),
+        shown => shown,
+    }
 }
 
 /// The queues that hold dead letters: by their names, and by what other queues were told.
@@ -307,10 +315,12 @@ fn letter_row(letter: &Reply) -> Vec<String> {
 fn letter_object(letter: &Reply) -> Value {
     let story = field(letter, "dead-letter");
     let told = |name| story.map_or(String::new(), |story| text(story, name));
+    let first_failure = field(letter, "history").and_then(|history| history.elements()?.first());
     json!({
         "id": text(letter, "id"),
         "from": told("from"),
         "seconds_ago": age(letter),
+        "first_failed_seconds_ago": first_failure.map(|failure| seconds_since(number(failure, "failed-at"))),
         "deliveries": told("deliveries").parse::<u64>().ok(),
         "reason": told("reason"),
         "error": String::from_utf8_lossy(bytes(letter, "last-error")),
@@ -319,8 +329,11 @@ fn letter_object(letter: &Reply) -> Value {
 
 /// Seconds since a job was made.
 fn age(job: &Reply) -> u64 {
-    let made = number(job, "ctime") / 1_000_000;
-    u64::try_from(millis_now()).unwrap_or(0).saturating_sub(made) / 1000
+    seconds_since(number(job, "ctime") / 1_000_000)
+}
+
+fn seconds_since(millis: u64) -> u64 {
+    u64::try_from(millis_now()).unwrap_or(0).saturating_sub(millis) / 1000
 }
 
 fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
