@@ -83,6 +83,20 @@ await test('a job is added, after a mistake is pointed out', `${urls[0]}#queue=f
   await shows('#jobs .mono, #jobs .about', 'two lines | user=a b');
 });
 
+await test('a queue is paused for a time, and resumed early', `${urls[1]}#queue=fresh`, async () => {
+  await click('[data-action=pause-for]');
+  await submit({ for: 'soon' });
+  await shows('#question [role=alert]', /^ERR .*FOR/);
+  await submit({ for: '1h', state: 'in' });
+  await shows('#queue-facts .badge', 'paused (input)');
+  await go('#queue=fresh&policy');
+  await shows('#policy td:not(.buttons)', /^pause \| in \| paused until 20\d\d-.* UTC, for fresh$/);
+  await go('#queue=fresh');
+  await click('#queue-facts [data-state=none]');
+  await submit({});
+  await shows('#queue-facts .badge', '');
+});
+
 await test('a policy is set and reset for all nodes', `${urls[0]}#queue=mail&policy`, async () => {
   await click('#defaults [data-action=edit-max-deliveries]');
   await submit({ value: '5' });

@@ -88,6 +88,11 @@ async function trouble(node) {
   const ids = async (...commands) => (await node.run(...commands)).match(/D-[0-9a-f]{8}-[^-]{24}-[0-9a-f]{4}/g) ?? []
   const failing = Array.from({ length: 22 }, (_, n) => ['ADDJOB', 'newsletter', mail(n), 0, 'RETRY', 600, 'ATTR', 'tenant', n % 2 ? 'acme' : 'globex'])
   await node.run(...failing)
+  for (const reason of ['TimeoutError: the template service did not answer', 'ConnectionRefusedError: [Errno 111] Connection refused']) {
+    const tried = await ids(['GETJOB', 'NOHANG', 'COUNT', 22, 'FROM', 'newsletter'])
+    await node.run(...tried.map((id) => ['NACK', id, 'DELAY', 0, 'REASON', reason]))
+    await pause(20000)
+  }
   const taken = await ids(['GETJOB', 'NOHANG', 'COUNT', 22, 'FROM', 'newsletter'])
   for (const [n, id] of taken.entries()) {
     if (n % 3 === 0) await node.run(['NACK', id, 'DEAD', 'REASON', 'ValueError: there is no template named goodbye'])
@@ -144,7 +149,7 @@ try {
   await pause(3000)
   await trouble(nodes[1])
   await nodes[0].run(['PAUSE', 'reports:nightly', 'out', 'BCAST'])
-  await pause(300000)
+  await pause(260000)
   workers(nodes, ['emails', 'emails', 'invoices', 'audit', 'exports', 'exports'])
   const url = nodes[0].url
   const size = { width: 1200, height: 800 }

@@ -1,4 +1,4 @@
-// The forms that add a job, and change a policy or a schedule.
+// The forms that add a job, pause a queue for a time, and change a policy or a schedule.
 
 import { post, tell } from './orders.js';
 import { ask, fault, make, shown } from './words.js';
@@ -11,6 +11,7 @@ import { ask, fault, make, shown } from './words.js';
  * @property {Name} [value]
  * @property {string} [example]
  * @property {'required' | 'fixed' | 'lines'} [kind]
+ * @property {Record<string, string>} [choices] The values of a menu, with their texts.
  */
 /** @typedef {{ name: Name, schedule: Name, tz: Name, queue: Name, body: Name, options: string }} Schedule */
 
@@ -18,7 +19,12 @@ import { ask, fault, make, shown } from './words.js';
  * @param {Field} field
  * @returns {{ element: Element, read: () => Name }}
  */
-function control({ name, label, value = '', example = '', kind }) {
+function control({ name, label, value = '', example = '', kind, choices }) {
+  if (choices) {
+    const options = Object.entries(choices).map(([choice, text]) => make('option', { value: choice }, text));
+    const menu = /** @type {HTMLSelectElement} */ (make('select', { name }, ...options));
+    return { element: make('label', {}, label, menu), read: () => menu.value };
+  }
   const attributes = { name, placeholder: example, autocomplete: 'off', spellcheck: 'false' };
   const input = /** @type {HTMLInputElement} */ (make(kind === 'lines' ? 'textarea' : 'input', attributes));
   input.value = value === '' ? '' : shown(value);
@@ -73,6 +79,21 @@ export function addJob(queue, refresh) {
     const { id } = await post('api/add-job', values);
     refresh();
     return `Job ${id} is in ${shown(values.queue)}.`;
+  });
+}
+
+/**
+ * @param {Name} queue
+ * @param {() => void} refresh
+ */
+export function pauseFor(queue, refresh) {
+  openForm(`Pause ${shown(queue)} for a time, on all nodes`, [
+    { name: 'for', label: 'Duration', example: '30s, 10m or 2h', kind: 'required' },
+    { name: 'state', label: 'What stops', choices: { out: 'Delivery', in: 'Input', all: 'Both' } },
+  ], 'Pause', async (values) => {
+    await post('api/pause', { queue, ...values });
+    refresh();
+    return `${shown(queue)}: paused for at least ${shown(values.for)}. Resume ends it earlier.`;
   });
 }
 

@@ -2,6 +2,7 @@
 
 import { firstFailure, historySection, lastError } from './attempts.js';
 import { fieldRows, moment } from './fields.js';
+import { button, pauseFor } from './forms.js';
 import { prettyPrint } from './json.js';
 import { orderButtons, pauseButtons } from './orders.js';
 import { cards, pauseWords } from './queues.js';
@@ -137,9 +138,11 @@ function drawQueue(queue, nodes, lines, now) {
     if (queue.ended[reason] > 0) facts.push(`${count(queue.ended[reason])} ${text}`);
   }
   const pause = pauseWords(queue, nodes);
+  const pauses = pauseButtons(queue, lookAgain);
+  pauses.append(button('Pause for…', 'pause-for', () => pauseFor(queue.name, lookAgain)));
   el('queue-facts').replaceChildren(
     make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), facts.join(' · ')),
-    pauseButtons(queue, lookAgain), ...drawings);
+    pauses, ...drawings);
   for (const drawing of drawings) drawing.scrollLeft = scrolled;
 }
 
@@ -159,6 +162,12 @@ export async function open(codedId) {
   if (!el('detail').open) el('detail').showModal();
 }
 
+/** A dead letter counts its own redeliveries, and a zero would seem to contradict its history. */
+function redeliveries(job) {
+  if (letterOf(job) !== undefined && job.nacks + job.additional_deliveries === 0) return [];
+  return [['Redeliveries', `${job.nacks} after NACK, ${job.additional_deliveries} for other reasons`]];
+}
+
 function drawOne(job, nodes, now) {
   const pairs = [
     ['State', letterOf(job) !== undefined && job.state === 'waiting' ? 'dead' : `${job.state}, ${when(job, now)}`],
@@ -167,7 +176,7 @@ function drawOne(job, nodes, now) {
   if (job.queue !== null) {
     pairs.push(
       [letterOf(job) === undefined ? 'Created' : 'Dead-lettered', moment(job.created, now)],
-      ['Redeliveries', `${job.nacks} after NACK, ${job.additional_deliveries} for other reasons`],
+      ...redeliveries(job),
       ['Retry', job.retry === 0 ? 'never: at most once' : span(job.retry)],
       ['Expires in', span(Math.max(0, job.expires - now))],
     );

@@ -4,7 +4,7 @@ import { button, editPolicy } from './forms.js';
 import { post, question } from './orders.js';
 import { remember, speed } from './plots.js';
 import { cell, fill, queueLink, setText } from './tables.js';
-import { coded, count, counted, decoded, make, rate, shown } from './words.js';
+import { clock, coded, count, counted, decoded, make, rate, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 /** @typedef {{ queue: Name, filter: Name, waiting: number | null, in: number | null }} Subscription */
@@ -34,6 +34,19 @@ const filterCell = (filter) => (filter === '' ? cell('filter', 'soft', 'all jobs
 const isEditable = ({ field }) => field !== 'purged-until';
 
 /**
+ * @param {PolicyField} row
+ * @returns {string}
+ */
+const valueText = ({ field, value }) => (field === 'purged-until' && Number(value) > 0 ? clock(Number(value)) : shown(value));
+
+/**
+ * @param {PolicyField} row
+ * @returns {string}
+ */
+const sourceText = ({ source }) =>
+  shown(source).replace(/^paused until (\d+): /, (/** @type {string} */ _, /** @type {string} */ end) => `paused until ${clock(Number(end))}, for `);
+
+/**
  * Edit, and Reset for a value that the queue does not inherit from a prefix.
  * @param {Name} queue
  * @param {PolicyField} row
@@ -59,7 +72,7 @@ export function draw({ fields, bindings }, queue, refresh) {
   const name = decoded(queue);
   setText('policy-title', `Policy of ${shown(name)}`);
   fill('policy', fields.filter(({ source }) => source !== 'default').map((row) =>
-    make('tr', {}, cell('', 'name', row.field), cell('', 'mono', shown(row.value)), cell('', 'soft', shown(row.source)),
+    make('tr', {}, cell('', 'name', row.field), cell('', 'mono', valueText(row)), cell('', 'soft', sourceText(row)),
       cell('', 'buttons', ...(refresh && isEditable(row) ? policyButtons(name, row, refresh) : [])))),
   `All fields have their defaults.${refresh ? ' Click a value below to change it.' : ''}`);
   const defaults = document.getElementById('defaults');
