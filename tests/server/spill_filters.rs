@@ -57,7 +57,7 @@ fn spilled_dead_letters_and_status_checks_reach_only_the_queues_whose_filters_th
         assert_eq!(client.run(&format!("NACK {id} DEAD")), Value::Int(1));
     }
     for n in 1..=3 {
-        let jobs = client.run(&format!("GETJOB COUNT 9 FROM to{n}"));
+        let jobs = client.run(&format!("GETJOB FROM to{n}"));
         assert_eq!(bodies(&jobs), [body(n)]);
         client.run(&format!("ACKJOB {}", ids_of(&jobs)[0]));
     }
