@@ -86,6 +86,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
         memory_parts: Some(MemoryParts { results: 5, ..MemoryParts::default() }),
         unmet_seeds: Some(0),
         spill: Some(SpillFacts::default()),
+        reserve: None,
     };
     edit(&mut source);
     render(&source, section.iter().flat_map(|names| names.split(' ')).map(str::as_bytes))
@@ -286,6 +287,7 @@ fn the_table_of_the_manual_explains_exactly_what_is_printed_in_its_order() {
         |source| {
             source.jobs = Some(JobCounts::default());
             source.aof.state = AofState::On;
+            source.reserve = Some(ReserveFacts::default());
         },
         None,
     ));

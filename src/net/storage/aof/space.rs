@@ -6,7 +6,9 @@
 use std::io::ErrorKind;
 
 use super::OpenFile;
+use crate::admin::internal::ReserveFacts;
 use crate::aof::{Failure, Seq, SyncPolicy};
+use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
 use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
@@ -17,16 +19,14 @@ use crate::types::{Millis, UnixMillis, size_text};
 const PERIOD: Millis = Millis(1000);
 const PERIOD_WHEN_LOW: Millis = Millis(100);
 
-/// Why jobs are refused at [`Level::Low`].
-const REFUSAL: &str =
-    "No space left on device, except for the reserve that finishing the existing jobs needs";
-
 /// What is known of the disk of an open file.
 #[derive(Debug)]
 pub(super) struct Space {
     files: OsFiles,
     level: Level,
     reserve: u64,
+    /// `None` before the first measurement, and if the file system does not tell.
+    free: Option<u64>,
     /// The next measurement is due at this time, or at this position of the log.
     measure_at: UnixMillis,
     measure_from: Seq,
@@ -53,6 +53,7 @@ impl Space {
             files,
             level: Level::Ample,
             reserve: 0,
+            free: None,
             measure_at: UnixMillis(0),
             measure_from: Seq(0),
             ballast: Ballast::Unknown,
@@ -134,10 +135,11 @@ impl OpenFile {
             _ => {}
         }
         (self.space.level, self.space.reserve) = (level, usage.reserve());
+        self.space.free = (usage.disk.total < u64::MAX).then_some(usage.disk.free);
         let urgency = if self.cannot_grow() { Level::Low } else { level };
         self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
         self.space.measure_from = Seq(self.journal.seq().0.saturating_add(usage.unmeasured_bytes()));
-        engine.segments_mut().set_disk_space(level == Level::Low, usage.compaction_room());
+        engine.segments_mut().set_disk_space(level == Level::Low && !self.once, usage.spare(), usage.compaction_room());
         if self.rewrites.running().is_none() {
             // A new log helps against a limit on the size of files even if no record is dead.
             let is_useful = usage.is_rewrite_useful(urgency) || self.cannot_grow();
@@ -209,7 +211,14 @@ impl Storage {
     /// Why new jobs are refused although the AOF may be writable.
     #[inline]
     pub(in crate::net) fn lack_of_space(&self) -> Option<&'static str> {
-        self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| REFUSAL)
+        self.aof.file.as_ref().filter(|file| file.is_low_on_space() && !file.once).map(|_| DISK_LOW)
+    }
+
+    /// What INFO and the metrics tell.
+    pub(in crate::net) fn reserve_facts(&self) -> Option<ReserveFacts> {
+        let space = &self.aof.file.as_ref()?.space;
+        let is_low = self.lack_of_space().is_some();
+        Some(ReserveFacts { free_bytes: space.free?, reserve_bytes: space.reserve, is_low })
     }
 
     /// How much of the disk must stay free.
