@@ -82,7 +82,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
                 see(Need::Queue(into, Right::Write));
             }
         }
-        Request::Topic(topic) => needs_of_topic(topic, see),
+        Request::Topic(topic, _) => needs_of_topic(topic, see),
         Request::JScan(scan) => match (scan.queue, &scan.filter) {
             (Some(queue), _) => see(Need::Queue(queue, Right::Read)),
             // The cursor would tell whether jobs of others pass the filter.

@@ -50,7 +50,7 @@ pub(super) fn summary(nodes: &NodesConf) -> String {
     let rows = || nodes.policies.iter().filter(|row| row.value.is_some());
     let count = |is: fn(&PolicyRow) -> bool| rows().filter(|row| is(row)).count();
     let is_policy = |row: &PolicyRow| {
-        !["pause", "cron", "bind/", "acl-user", "purged"]
+        !["pause", "cron", "bind/", "bound-by-writer/", "acl-user", "purged"]
             .iter()
             .any(|other| row.field.starts_with(other.as_bytes()))
     };

@@ -59,7 +59,7 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
         text: found.text.map(|place| args.at(place).to_vec()).unwrap_or_default().into(),
         ..JobSearch::default()
     };
-    Ok(Some(Request::Order { order, search: Box::new(search) }))
+    Ok(Some(Request::Order { order, search: Box::new(search), restriction: None }))
 }
 
 #[cfg(test)]

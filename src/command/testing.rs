@@ -122,7 +122,7 @@ fn show(request: &Request<'_>) -> String {
         Request::Global(Global::Len(queue)) => format!("Global(Len({}))", text(queue)),
         Request::Global(Global::Queue(queue)) => format!("Global(Queue({}))", text(queue)),
         Request::Global(scan) => format!("Global({scan:?})"),
-        Request::Order { order, search } => {
+        Request::Order { order, search, .. } => {
             let queue =
                 search.queue.as_deref().map_or("*".to_owned(), |queue| queue.escape_ascii().to_string());
             let state = JobStates::from_bits(search.states).words().next().unwrap_or("dead");
@@ -136,14 +136,14 @@ fn show(request: &Request<'_>) -> String {
         Request::GetByPattern(request) => format!("{request:?}"),
         Request::ReadKept(request) => format!("{request:?}"),
         Request::Replay { queue, what, .. } => format!("Replay {} {what:?}", text(queue)),
-        Request::Topic(TopicRequest::Bind { topic, queue, filter }) => {
+        Request::Topic(TopicRequest::Bind { topic, queue, filter }, _) => {
             let filter = filter.as_ref().map(|filter| String::from_utf8_lossy(filter.text()));
             format!("Bind {{ topic: {}, queue: {}, filter: {filter:?} }}", text(topic), text(queue))
         }
-        Request::Topic(TopicRequest::Unbind { topic, queue }) => {
+        Request::Topic(TopicRequest::Unbind { topic, queue }, _) => {
             format!("Unbind {{ topic: {}, queue: {} }}", text(topic), text(queue))
         }
-        Request::Topic(TopicRequest::List { topic }) => {
+        Request::Topic(TopicRequest::List { topic }, _) => {
             format!("List {{ topic: {:?} }}", topic.map(|topic| String::from_utf8_lossy(topic)))
         }
         Request::QPurge { queue, filter: None } => format!("QPurge {{ queue: {} }}", text(queue)),

@@ -4,6 +4,7 @@ use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
+use crate::engine::internal::Binder;
 use crate::engine::internal::Request;
 use crate::engine::{ReadKept, ReplayJobs, TopicRequest};
 use crate::types::extras::MAX_KEY;
@@ -46,7 +47,7 @@ pub(super) const QUNBIND: CommandSpec = CommandSpec {
     runs: Runs::InEngine(|args| {
         let mut names = args.list_from(1).iter();
         let (topic, queue) = (names.next().unwrap_or_default(), names.next().unwrap_or_default());
-        Ok(Request::Topic(TopicRequest::Unbind { topic, queue }))
+        Ok(Request::Topic(TopicRequest::Unbind { topic, queue }, Binder::Owner))
     }),
     ..QBIND
 };
@@ -62,7 +63,7 @@ pub(super) const QBINDINGS: CommandSpec = CommandSpec {
     options: &[],
     runs: Runs::InEngine(|args| {
         let topic = args.list_from(1).iter().next();
-        Ok(Request::Topic(TopicRequest::List { topic }))
+        Ok(Request::Topic(TopicRequest::List { topic }, Binder::Owner))
     }),
     ..QBIND
 };
@@ -79,7 +80,7 @@ fn parse_qbind(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     }
     let mut names = args.list_from(1).iter();
     let (topic, queue) = (names.next().unwrap_or_default(), names.next().unwrap_or_default());
-    Ok(Request::Topic(TopicRequest::Bind { topic, queue, filter }))
+    Ok(Request::Topic(TopicRequest::Bind { topic, queue, filter }, Binder::Owner))
 }
 
 /// Which kept jobs are meant, and what becomes of them.

@@ -69,7 +69,7 @@ pub(crate) mod internal {
     pub use super::api::effect::{Effect, Effects, Outgoing};
     pub use super::api::input::{ChangedUser, Control, Input, UnresolvedSeeds};
     pub use super::api::reply::{PartialCause, Refusal, Reply};
-    pub use super::api::request::{Attempt, Request, Restriction};
+    pub use super::api::request::{Attempt, Binder, Request, Restriction};
     pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
     pub use super::router::Engine;
 }

@@ -12,6 +12,7 @@
 //! | 6      | …    | the value           |
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// The number of a kind of extra. Numbers are never given to another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -283,20 +284,22 @@ pub const MAX_DEAD_FROM_BYTES: usize = 32 * 1024;
 
 /// Adds an attribute, in place of the one with its name. False, and nothing is done, if that makes too many or too long ones.
 pub fn set_attribute(extras: &mut Extras<'_>, name: &[u8], value: &[u8]) -> bool {
-    if extras.get(ATTRIBUTES).is_none() && name.len() + value.len() <= MAX_ATTRIBUTE_BYTES {
-        let [name_len, value_len] = [name, value].map(|part| (part.len() as u16).to_le_bytes());
-        extras.append(ATTRIBUTES, &[&name_len, name, &value_len, value]);
-        return true;
+    let (mut count, mut bytes, mut at, mut replaced) = (1, name.len() + value.len(), 0, 0..0);
+    for (known, old) in Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()) {
+        let len = known.len() + old.len();
+        let end = at + 2 * size_of::<u16>() + len;
+        if known == name {
+            replaced = at..end;
+        } else {
+            (count, bytes) = (count + 1, bytes + len);
+        }
+        at = end;
     }
-    let others = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).filter(|(known, _)| *known != name);
-    let pairs: Vec<(&[u8], &[u8])> = others.chain([(name, value)]).collect();
-    let len: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if pairs.len() > MAX_ATTRIBUTES || len > MAX_ATTRIBUTE_BYTES {
+    if count > MAX_ATTRIBUTES || bytes > MAX_ATTRIBUTE_BYTES {
         return false;
     }
-    let mut list = Vec::new();
-    pairs.into_iter().for_each(|pair| Pairs::push(&mut list, pair));
-    extras.set(ATTRIBUTES, &list);
+    let [name_len, value_len] = [name, value].map(|part| (part.len() as u16).to_le_bytes());
+    extras.edit(ATTRIBUTES, replaced, &[&name_len, name, &value_len, value]);
     true
 }
 
@@ -415,9 +418,27 @@ impl<'a> Extras<'a> {
     /// Gives a tag a value, instead of the one that it has.
     pub fn set(&mut self, tag: Tag, value: &[u8]) {
         match self.get(tag) {
+            Some(old) if matches!(self.0, Cow::Owned(_)) => self.edit(tag, 0..old.len(), &[value]),
             Some(_) => *self = self.with(tag, value),
             None => self.append(tag, &[value]),
         }
+    }
+
+    /// Cuts a range out of a tag's value, appends `parts`, and makes it the last entry. This works in place, because a command
+    /// may repeat an option any number of times.
+    fn edit(&mut self, tag: Tag, cut: Range<usize>, parts: &[&[u8]]) {
+        let before = self.entries().take_while(|(known, _)| *known != tag);
+        let start: usize = before.map(|(_, value)| HEAD_LEN + value.len()).sum();
+        let Some((_, old)) = split_entry(&mut &self.0[start..]) else { return self.append(tag, parts) };
+        let (old_len, added) = (old.len(), parts.iter().map(|part| part.len()).sum::<usize>());
+        let list = self.0.to_mut();
+        list[start..].rotate_left(HEAD_LEN + old_len);
+        let (at, len) = (list.len() - old_len, old_len - cut.len() + added);
+        list[at - size_of::<u32>()..at].copy_from_slice(&(len as u32).to_le_bytes());
+        list.drain(at + cut.start..at + cut.end);
+        list.reserve_exact(added);
+        parts.iter().for_each(|part| list.extend_from_slice(part));
+        list.shrink_to_fit();
     }
 
     /// Adds a tag that is not in the list, with a value in several parts. Lists have no spare capacity, which nobody counts.

@@ -122,11 +122,11 @@ released_enum! {
         /// REPLAY: they are delivered again.
         Replay { queue: &'a [u8], what: Box<ReplayJobs<'a>>; restriction: None },
         /// QBIND, QUNBIND and QBINDINGS.
-        Topic(value: TopicRequest<'a>),
+        Topic(value: TopicRequest<'a>; Default::default()),
         /// No command: the web page looks through what one node knows. See `features/query/dashboard.rs`.
         AskPiece(value: Box<AskPiece>),
         /// ENQUEUE IN, CANCEL IN: something is done to all jobs that are looked for, on all nodes.
-        Order { order: Order, search: Box<JobSearch<'static>> },
+        Order { order: Order, search: Box<JobSearch<'static>>; restriction: None },
         /// MOVE: jobs go to another queue.
         Move { from: &'a [u8], what: MoveJobs<'a>; restriction: None },
         /// QPURGE: ends all jobs of a queue that exist now, on all nodes.

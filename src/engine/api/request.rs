@@ -16,7 +16,7 @@ use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, N
 pub use fenced::{Fenced, FencedAct};
 pub use restriction::Restriction;
 pub use states::{ActiveJob, JobState, JobStates};
-pub use topics::{GetByPattern, ReadKept, ReplayJobs, TopicRequest};
+pub use topics::{Binder, GetByPattern, ReadKept, ReplayJobs, TopicRequest};
 
 /// A parsed command that runs in the engine. Borrowed data lies in the connection's read buffer.
 #[derive(Debug)]
@@ -148,7 +148,7 @@ pub enum Request<'a> {
         restriction: Option<Box<Restriction>>,
     },
     /// QBIND, QUNBIND and QBINDINGS.
-    Topic(TopicRequest<'a>),
+    Topic(TopicRequest<'a>, Binder),
     /// No command: the web page looks through what one node knows. See `features/query/dashboard.rs`.
     AskPiece(Box<AskPiece>),
     /// ENQUEUE IN, CANCEL IN: something is done to all jobs that are looked for, on all nodes.
@@ -157,6 +157,8 @@ pub enum Request<'a> {
         order: Order,
         /// Which jobs.
         search: Box<JobSearch<'static>>,
+        /// `None` for a user of all queues.
+        restriction: Option<Box<Restriction>>,
     },
     /// MOVE: jobs go to another queue.
     Move {

@@ -20,6 +20,7 @@ use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::replication::copy;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
+use crate::engine::store::memory::meter::Reservation;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 const SILENCE: Millis = Millis(1000);
@@ -35,7 +36,7 @@ const PROBE_EVERY: Millis = Millis(10);
 pub(crate) struct Joining {
     wait: Option<Wait>,
     held: VecDeque<Held>,
-    held_bytes: usize,
+    reservation: Reservation,
     deferred: Vec<(NodeId, Message<'static>)>,
     /// A lone node waits for its first handshake only: its seeds may never answer.
     has_waited: bool,
@@ -140,8 +141,7 @@ impl Joining {
     #[cold]
     #[inline(never)]
     pub(crate) fn hold(&mut self, store: &mut Store, client: ClientId, request: OwnedAdd) {
-        self.held_bytes += request.bytes();
-        store.memory.waiters += request.bytes();
+        store.extend(&mut self.reservation, request.bytes());
         store.rt.blocked.insert(client, WaitsFor::Nodes);
         self.held.push_back(Held {
             client,
@@ -152,7 +152,7 @@ impl Joining {
 
     /// The memory account was reset. Held requests are for jobs that do not exist yet, and stay.
     pub(super) fn jobs_were_flushed(&mut self) {
-        self.held_bytes = 0;
+        self.reservation = Reservation::default();
     }
 
     /// Probes again, or ends the wait. Returns the requests that are to run now, in their order.
@@ -177,7 +177,7 @@ impl Joining {
             return Vec::new();
         }
         (self.wait, store.rt.is_joining) = (None, false);
-        store.memory.waiters -= std::mem::take(&mut self.held_bytes);
+        store.release(std::mem::take(&mut self.reservation));
         let connected = self.held.drain(..).filter(|held| store.rt.blocked.remove(held.client).is_some());
         connected
             .map(|Held { client, mut request, deadline }| {

@@ -35,6 +35,7 @@ impl FeatureSet {
                 self.replays.clear();
                 self.end_waits.forget_subscriptions(store);
                 self.joining.jobs_were_flushed();
+                self.bulk.jobs_were_flushed();
                 self.schedules.load_schedules(store);
             }
             Lifecycle::Leaving(true) => self.moves.stop_for_drain(),
@@ -98,6 +99,7 @@ impl FeatureSet {
         self.catch_ups.continue_catch_ups(store, &self.transfers, out);
         self.continue_chains(store, replicator, searches, out);
         self.bulk.continue_bulk(store, replicator, out);
+        self.bulk.start_waiting_bulk(store, replicator, out);
         self.subscriptions.look_at_subscriptions(store, replicator, &mut self.bulk, out);
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn is_too_new(store: &Store, request: &Request<'_>) -> bool {
 /// The filter that other nodes will have to read.
 fn filter_of<'a>(request: &'a Request<'_>) -> Option<&'a Filter> {
     match request {
-        Request::Topic(TopicRequest::Bind { filter, .. }) => filter.as_ref(),
+        Request::Topic(TopicRequest::Bind { filter, .. }, _) => filter.as_ref(),
         Request::QPurge { filter, .. } | Request::Move { what: MoveJobs::Start { filter, .. }, .. } => {
             filter.as_deref()
         }

@@ -79,16 +79,24 @@ impl Wait {
         self.open.remove(&id);
         if self.ended.insert(id) {
             self.ended_bytes += outcome.bytes().len();
-            results.entry(id).or_default().1 += 1;
+            results.entry(id).or_default().clients += 1;
         }
-        let kept = &mut results.get_mut(&id).expect("every ended job has an entry").0;
-        store.memory.waiters = store.memory.waiters + outcome.bytes().len() - kept.bytes().len();
-        *kept = outcome;
+        let kept = results.get_mut(&id).expect("every ended job has an entry");
+        store.shrink(&mut kept.reservation, kept.outcome.bytes().len());
+        store.extend(&mut kept.reservation, outcome.bytes().len());
+        kept.outcome = outcome;
     }
 }
 
-/// The outcomes that clients have yet to be told, each with the number of those clients. The store may drop them meanwhile.
-type Results = BTreeMap<JobId, (Extras<'static>, usize)>;
+/// An outcome that clients have yet to be told. The store may drop it meanwhile.
+#[derive(Debug, Default)]
+struct Untold {
+    outcome: Extras<'static>,
+    clients: usize,
+    reservation: Reservation,
+}
+
+type Results = BTreeMap<JobId, Untold>;
 
 /// All clients that wait for the end of jobs.
 #[derive(Debug, Default)]
@@ -99,6 +107,7 @@ pub(crate) struct EndWaits {
     /// The jobs of this node that other nodes have asked about: who is told of the end, and until when.
     subscriptions: BTreeMap<JobId, (NodeSet, UnixMillis)>,
     expiries: BTreeSet<(UnixMillis, JobId)>,
+    for_subscriptions: Reservation,
 }
 
 impl EndWaits {
@@ -217,7 +226,7 @@ impl EndWaits {
             self.subscriptions.insert(id, (nodes.union(NodeSet::only(sender)), until));
             self.expiries.insert((until, id));
             store.outcomes.watch(id, ClientId::NOBODY);
-            store.memory.waiters += JOB_BYTES;
+            store.extend(&mut self.for_subscriptions, JOB_BYTES);
             store.rt.work_by(until);
         }
     }
@@ -227,7 +236,7 @@ impl EndWaits {
         let Some((nodes, until)) = self.subscriptions.remove(&id) else { return NodeSet::EMPTY };
         self.expiries.remove(&(until, id));
         store.outcomes.unwatch(id, ClientId::NOBODY);
-        store.memory.waiters -= JOB_BYTES;
+        store.shrink(&mut self.for_subscriptions, JOB_BYTES);
         nodes
     }
 
@@ -237,6 +246,7 @@ impl EndWaits {
             store.outcomes.unwatch(id, ClientId::NOBODY);
         }
         self.expiries.clear();
+        self.for_subscriptions = Reservation::default();
     }
 
     /// A job that clients wait for has its outcome.
@@ -271,7 +281,7 @@ impl EndWaits {
         for id in visible.map(|(id, _)| *id).collect::<Vec<_>>() {
             wait.note_end(store, &mut self.results, id);
         }
-        let outcome = |id: &JobId| wait.ended.contains(id).then(|| &self.results[id].0);
+        let outcome = |id: &JobId| wait.ended.contains(id).then(|| &self.results[id].outcome);
         let end = |id: &JobId| match outcome(id) {
             Some(outcome) => JobEnd::Ended(outcome.clone()),
             None if wait.open.contains_key(id) => JobEnd::Open,
@@ -298,10 +308,10 @@ impl EndWaits {
             store.outcomes.unwatch(*id, client);
         }
         for id in &wait.ended {
-            let (outcome, clients) = self.results.get_mut(id).expect("every ended job has an entry");
-            *clients -= 1;
-            if *clients == 0 {
-                store.memory.waiters -= outcome.bytes().len();
+            let untold = self.results.get_mut(id).expect("every ended job has an entry");
+            untold.clients -= 1;
+            if untold.clients == 0 {
+                store.release(std::mem::take(&mut untold.reservation));
                 self.results.remove(id);
             }
         }

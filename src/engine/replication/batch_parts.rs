@@ -15,6 +15,7 @@ use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
+use crate::engine::store::memory::meter::Reservation;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::PART_OF;
 use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -34,7 +35,7 @@ pub(crate) struct BatchParts {
 #[derive(Debug, Default)]
 struct Parts {
     images: BTreeMap<JobId, JobImage<'static>>,
-    bytes: usize,
+    reservation: Reservation,
     until: UnixMillis,
 }
 
@@ -53,10 +54,9 @@ impl BatchParts {
 
     pub(super) fn expire(&mut self, store: &mut Store) {
         let now = store.rt.now;
-        self.incomplete.retain(|_, parts| {
-            store.memory.waiters -= if parts.until > now { 0 } else { parts.bytes };
-            parts.until > now
-        });
+        for (_, parts) in self.incomplete.extract_if(.., |_, parts| parts.until <= now) {
+            store.release(parts.reservation);
+        }
         while self.withdrawn.pop_front_if(|withdrawal| withdrawal.until <= now).is_some() {}
     }
 
@@ -142,14 +142,13 @@ impl Replicator {
         parts.until = until;
         store.rt.work_by(until);
         if parts.images.insert(image.id, image).is_none() {
-            parts.bytes += bytes;
-            store.memory.waiters += bytes;
+            store.extend(&mut parts.reservation, bytes);
         }
         if parts.images.len() < len {
             return;
         }
         let parts = self.batch_parts.incomplete.remove(&first).expect("it was just found");
-        store.memory.waiters -= parts.bytes;
+        store.release(parts.reservation);
         let mut images: Vec<JobImage<'_>> = parts.images.into_values().collect();
         images.sort_by_key(|image| image.ctime);
         let jobs = images.iter().map(|image| image.id).collect();
@@ -166,7 +165,7 @@ impl Replicator {
     /// The node that added these jobs together has refused them.
     pub(crate) fn batch_withdrawn(&mut self, store: &mut Store, first: JobId, others: &[JobId]) {
         if let Some(parts) = self.batch_parts.incomplete.remove(&first) {
-            store.memory.waiters -= parts.bytes;
+            store.release(parts.reservation);
         }
         let untouched = |id: &JobId| {
             store.jobs.find(id).filter(|index| {

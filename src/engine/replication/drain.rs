@@ -26,9 +26,13 @@ use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::phase::Phase;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// Most jobs that are under way at a time, and most bytes of their bodies: links carry as much in a few milliseconds.
+/// Most jobs that are under way at a time.
 const WINDOW_JOBS: usize = 1000;
-const WINDOW_BYTES: usize = 8 << 20;
+
+/// Most bytes of their bodies, or of outcomes: the transfer window, up to what links carry in a few milliseconds.
+pub(super) fn window_bytes(store: &Store) -> usize {
+    store.transfer_window().clamp(256 << 10, 8 << 20) as usize
+}
 
 /// The pause after each piece of a pass, and after a whole pass.
 const TICK: Millis = Millis(2);
@@ -89,9 +93,9 @@ impl Drain {
     }
 
     /// How many more jobs and bytes may be sent.
-    fn room(&self) -> (usize, usize) {
+    fn room(&self, store: &Store) -> (usize, usize) {
         let bytes: usize = self.under_way.iter().map(|job| job.bytes).sum();
-        (WINDOW_JOBS.saturating_sub(self.under_way.len()), WINDOW_BYTES.saturating_sub(bytes))
+        (WINDOW_JOBS.saturating_sub(self.under_way.len()), window_bytes(store).saturating_sub(bytes))
     }
 
     /// A node is no member any more, and its row will be freed.
@@ -158,7 +162,7 @@ impl Replicator {
     }
 
     fn drain_some(&mut self, store: &mut Store, out: &mut Effects) {
-        let (jobs, bytes) = self.drain.room();
+        let (jobs, bytes) = self.drain.room(store);
         if jobs == 0 || bytes == 0 {
             return;
         }

@@ -16,9 +16,8 @@ use crate::engine::store::memory::MemoryLevel;
 use crate::engine::store::spill::reads::BodyReads;
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// Most outcomes, and bytes of them, that wait for a confirmation at a time.
+/// Most outcomes that wait for a confirmation at a time.
 const WINDOW: usize = 1000;
-const WINDOW_BYTES: usize = 8 << 20;
 /// After this time without a confirmation the next node is asked.
 const TIMEOUT: Millis = Millis(1000);
 
@@ -29,6 +28,8 @@ struct Offer {
     silent: NodeSet,
     /// The node that was asked last, and when.
     asked: Option<(NodeIndex, UnixMillis)>,
+    /// What it counts against the window.
+    bytes: usize,
 }
 
 /// How far a leaving node has come.
@@ -98,15 +99,15 @@ impl Replicator {
     fn fill_outcome_window(&mut self, store: &mut Store) {
         let transfer = &mut self.outcome_transfer;
         let Some(cursor) = transfer.cursor.filter(|_| transfer.offers.len() < WINDOW / 2) else { return };
-        let mut bytes = 0;
+        let mut bytes: usize = transfer.offers.values().map(|offer| offer.bytes).sum();
         transfer.cursor = None;
         for (place, id, outcome) in store.outcomes.from(cursor) {
-            if transfer.offers.len() >= WINDOW || bytes >= WINDOW_BYTES {
+            if transfer.offers.len() >= WINDOW || bytes >= drain::window_bytes(store) {
                 transfer.cursor = Some(place);
                 break;
             }
             bytes += outcome.bytes();
-            transfer.offers.entry(id).or_default();
+            transfer.offers.entry(id).or_default().bytes = outcome.bytes();
             transfer.ahead = transfer.ahead.saturating_sub(1);
         }
     }

@@ -39,7 +39,7 @@ fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
         Request::QConf(_)
         | Request::Pause { .. }
         | Request::PauseFor { .. }
-        | Request::Topic(_)
+        | Request::Topic(..)
         | Request::Cron(_) => qconf::stored_by(store, request)
             .map_or(Ok(()), |stored| store.check_node(Purpose::Settings, stored.cost())),
         // These reserve when they block.

@@ -16,6 +16,7 @@ use crate::engine::api::request::Request;
 use crate::engine::api::settings::EngineSettings;
 use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
+use crate::engine::features::bulk::turns::BulkCall;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::query::{dashboard, inspect, scan};
 use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
@@ -331,17 +332,12 @@ impl Engine {
                     out,
                 );
             }
-            Request::Topic(request) => topics::topic(&mut self.store, request, out),
+            Request::Topic(request, binder) => topics::topic(&mut self.store, request, binder, out),
             Request::AskPiece(asked) => return dashboard::ask_piece(&mut self.store, &asked, out),
-            Request::Order { order, search } => {
-                return self.features.bulk.begin_bulk(
-                    &mut self.store,
-                    &mut self.replicator,
-                    Some(client),
-                    order,
-                    &search,
-                    out,
-                );
+            Request::Order { order, search, restriction } => {
+                let call = BulkCall { client: Some(client), order, search: *search };
+                let user = restriction.map(|restriction| restriction.user);
+                return self.features.bulk.begin_bulk(&mut self.store, &mut self.replicator, call, user, out);
             }
             Request::Move { from, what, restriction } => {
                 let Engine { store, replicator, features, .. } = self;

@@ -61,7 +61,8 @@ pub(crate) struct Memory {
     /// Where the bodies are that take no memory.
     pub(crate) segments: Segments,
     pub(super) seen_bodies: SeenBodies,
-    pub(crate) waiters: usize,
+    /// The sum of all reservations.
+    waiters: usize,
     pub(crate) shell: u64,
     /// Where the search for jobs to evict goes on.
     evict: usize,
@@ -200,7 +201,7 @@ impl Store {
         }
     }
 
-    /// Records and bodies. A few remaining jobs can keep many pages of records, whose free slots are of no use to bodies. So
+    /// Records and bodies, cached ones too. A few remaining jobs can keep many pages of records, whose free slots are of no use to bodies. So
     /// free slots count too, where they exceed an eighth of the limit.
     #[inline]
     fn job_bytes(&self) -> usize {
@@ -209,7 +210,8 @@ impl Store {
             true => free.saturating_sub((max / 8).max(LEAST_HEADROOM) as usize),
             false => 0,
         };
-        unchecked_sum([self.memory.jobs, self.memory.shared_bodies.bytes(), counted])
+        let cached = self.spiller.for_filters.bytes();
+        unchecked_sum([self.memory.jobs, self.memory.shared_bodies.bytes(), cached, counted])
     }
 
     #[inline]
@@ -331,6 +333,7 @@ impl Store {
     #[cold]
     pub(crate) fn free_memory(&mut self) -> bool {
         self.release_old_tombstones();
+        self.spiller.for_filters.keep_last_fetch();
         self.relieve_memory();
         !self.is_short_of_memory()
     }

@@ -10,6 +10,7 @@ use super::cluster::Queues;
 use super::mailbox::Unavailable;
 use super::response::Response;
 use super::{App, json};
+use crate::engine::internal::Binder;
 use crate::engine::internal::{Reply, Request};
 use crate::engine::{QConf, TopicRequest};
 use crate::types::{EndReason, QueueFigures};
@@ -32,7 +33,7 @@ impl Table {
         match self {
             Table::Policy(queue) => Request::QConf(QConf::Get { queue, fields: Vec::new() }),
             Table::Policies => Request::QConf(QConf::List),
-            Table::Bindings => Request::Topic(TopicRequest::List { topic: None }),
+            Table::Bindings => Request::Topic(TopicRequest::List { topic: None }, Binder::Owner),
         }
     }
 
@@ -100,8 +101,9 @@ async fn bindings(caller: &Caller, app: &App) -> Result<Vec<Binding>, Response> 
         return Ok(Vec::new());
     }
     let rows = app.event_loop.call(|to| Call::Table(Table::Bindings, to)).await?.into_iter();
-    let rows =
-        rows.filter(|[topic, ..]| caller.may(&Request::Topic(TopicRequest::List { topic: Some(topic) })));
+    let rows = rows.filter(|[topic, ..]| {
+        caller.may(&Request::Topic(TopicRequest::List { topic: Some(topic) }, Binder::Owner))
+    });
     Ok(rows.map(|[topic, queue, filter]| Binding { topic, queue, filter }).collect())
 }
 

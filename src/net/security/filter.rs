@@ -39,7 +39,7 @@ pub(super) fn without_unknown_jobs<'a>(
 pub(in crate::net) fn listing(request: &Request<'_>) -> Option<Right> {
     match request {
         Request::QConf(QConf::List) => Some(Right::Read),
-        Request::Topic(topic) if matches!(*topic, TopicRequest::List { topic: None }) => Some(Right::Both),
+        Request::Topic(topic, _) if matches!(*topic, TopicRequest::List { topic: None }) => Some(Right::Both),
         _ => None,
     }
 }

@@ -7,7 +7,7 @@ use super::{Security, filter};
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::internal::{CommandError, CommandSpec, Runs, refusal_text};
 use crate::config::Configuration;
-use crate::engine::internal::{Engine, Reply, Request};
+use crate::engine::internal::{Binder, Engine, Reply, Request};
 use crate::engine::{ClientId, PolicyField, TopicRequest};
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::Said;
@@ -118,11 +118,11 @@ impl Security {
         if user.has_all_queues() {
             return Ok(Authorized { request, listing });
         }
+        self.restrict(&mut request, &user, engine);
         let is_own = |name: &[u8]| user.may(Need::Queue(name, Right::Both), |_| None).is_ok();
         if !engine.policies().is_within_share(&request, is_own) {
             return Err(Denial::Error(SHARE_IS_FULL.into()));
         }
-        self.restrict(&mut request, &user, engine);
         if let Request::Fenced(fenced, ..) = &request
             && self.lookups.queue_of(&fenced.id, engine).is_none()
         {
@@ -148,7 +148,12 @@ impl Security {
                     self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id)
                 }));
             }
-            Request::Move { restriction, .. } | Request::Replay { restriction, .. } => {
+            Request::Topic(TopicRequest::Bind { queue, .. }, binder) if !user.may_read(queue) => {
+                *binder = Binder::Writer;
+            }
+            Request::Move { restriction, .. }
+            | Request::Replay { restriction, .. }
+            | Request::Order { restriction, .. } => {
                 *restriction = Some(Box::new(user.restriction()));
             }
             _ => {}
@@ -174,7 +179,8 @@ impl Security {
         acl::internal::needs(request, &mut |need| {
             has_long_name |= matches!(need, Need::Queue(name, right) if name.len() > MAX_QUEUE_NAME && (is_task || right == Right::Write));
         });
-        let only_removes = matches!(request, Request::Topic(TopicRequest::Unbind { .. }) | Request::Key(_));
+        let only_removes =
+            matches!(request, Request::Topic(TopicRequest::Unbind { .. }, _) | Request::Key(_));
         if has_long_name && !only_removes && !user.has_all_queues() {
             Err(NAME_IS_TOO_LONG.into())
         } else {
@@ -200,7 +206,7 @@ impl Security {
             Request::Cron(cron) => acl::schedule_of(cron)
                 .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))
                 .map_or(Ok(()), |(queue, right)| user.may(Need::Queue(&queue, right), |_| None)),
-            Request::Topic(TopicRequest::Bind { topic, queue, .. })
+            Request::Topic(TopicRequest::Bind { topic, queue, .. }, _)
                 if engine.policies().exposes_to_idle_delete(topic, queue) =>
             {
                 user.may(Need::Queue(queue, Right::Both), |_| None)

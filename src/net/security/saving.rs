@@ -2,6 +2,9 @@
 //!
 //! A thread formats and writes a snapshot of the users. The node table then records what the file holds, a piece per iteration,
 //! so that the next start can tell edited lines from saved ones. The clients are answered after that.
+//!
+//! Until that record is stored, a copy of the snapshot lies beside the node table. A start after a crash reads it, or it would
+//! take the saved lines for edits, and undo the changes that came after the snapshot.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -76,12 +79,26 @@ impl Saving {
         _ = self.writer.take().map(JoinHandle::join);
     }
 
-    fn begin(&mut self, users: Vec<Arc<User>>, path: PathBuf, waker: Arc<Waker>) -> Result<(), String> {
+    fn begin(
+        &mut self,
+        users: Vec<Arc<User>>,
+        [path, copy]: [PathBuf; 2],
+        waker: Arc<Waker>,
+    ) -> Result<(), String> {
         let (sender, receiver) = mpsc::channel();
         let writer = thread::Builder::new().name("acl-save".to_owned()).spawn(move || {
             let users = Users::of(users);
-            durable::make_private(&path);
-            let written = durable::update(&path, users.file().as_bytes()).map_err(|error| {
+            let text = users.file();
+            let write = |path: &PathBuf| {
+                durable::make_private(path);
+                durable::update(path, text.as_bytes())
+            };
+            // A full data directory must not keep users from being saved elsewhere. The client hears that the table is not.
+            if let Err(error) = write(&copy) {
+                tracing::debug!(%error, path = %copy.display(), "the saved users have no copy");
+            }
+            let written = write(&path).map_err(|error| {
+                _ = std::fs::remove_file(&copy);
                 tracing::warn!(%error, path = %path.display(), "the users cannot be saved");
                 not_saved(&error)
             });
@@ -107,6 +124,14 @@ impl Drop for Saving {
 }
 
 impl Security {
+    /// The node table has stored what the file holds.
+    pub(in crate::net) fn remove_copy_of_saved_users(&self, config: &Configuration) {
+        if matches!(self.saving.stage, Stage::Idle) {
+            // Most starts find none.
+            _ = std::fs::remove_file(copy_path(config));
+        }
+    }
+
     /// Does the next bounded part of ACL SAVE, if one is under way.
     pub(in crate::net) fn continue_saving(
         &mut self,
@@ -120,7 +145,8 @@ impl Security {
             Stage::Idle => {
                 saving.clients = std::mem::take(&mut saving.next_clients);
                 let users = self.users.iter().cloned().collect();
-                let begun = aclfile(config).and_then(|path| saving.begin(users, path, Arc::clone(waker)));
+                let begun = aclfile(config)
+                    .and_then(|path| saving.begin(users, [path, copy_path(config)], Arc::clone(waker)));
                 begun.err().map(|why| saving.finish(Err(why)))
             }
             Stage::Writing(receiver) => match receiver.try_recv().ok()? {
@@ -152,6 +178,21 @@ impl Security {
             }
         }
     }
+}
+
+fn copy_path(config: &Configuration) -> PathBuf {
+    let mut path = config.path_of(config.cluster_config_file.path()).into_os_string();
+    path.push(".acl-save");
+    path.into()
+}
+
+/// The users of a save that the last run has not finished.
+pub(super) fn interrupted_save(config: &Configuration) -> Option<UserRules> {
+    // It is created empty, and a snapshot has at least the default user.
+    let text = std::fs::read(copy_path(config)).ok().filter(|text| !text.is_empty())?;
+    let mut users = Users::default();
+    users.load(&text).ok()?;
+    Some(users.rules())
 }
 
 fn not_saved(error: &std::io::Error) -> String {

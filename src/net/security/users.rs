@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Security;
+use super::saving::interrupted_save;
 use crate::acl::{Users, migrate_file_users};
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
@@ -24,6 +25,10 @@ impl Security {
     ) -> Result<UsersChange, String> {
         let (text, file) = read_users(config)?;
         let mut edits = difference(engine.stored().users_in_file(), &file);
+        if let Some(saved) = interrupted_save(config) {
+            edits.set.retain(|name, rules| saved.get(name) != Some(rules));
+            edits.removed.retain(|name| saved.contains_key(name));
+        }
         migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
         self.check_empty_file(&text, &edits, config)?;
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })

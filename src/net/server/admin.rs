@@ -287,13 +287,17 @@ impl Server {
                 "users have changed on this node only: nodes share them with cluster-secret and cluster-auth required"
             );
         }
+        let records_file = change.file.is_some();
         self.step(Input::Control(Control::Users(Box::new(change))));
         // Even without a changed user: the file may have become empty, or ceased to be.
         self.adopt_users();
-        match self.storage.is_nodes_file_behind() {
-            true => Err(TABLE_NOT_SAVED.to_owned()),
-            false => Ok(()),
+        if self.storage.is_nodes_file_behind() {
+            return Err(TABLE_NOT_SAVED.to_owned());
         }
+        if records_file && self.storage.try_sync_nodes_file(&self.engine, self.reactor.now()) {
+            self.security.remove_copy_of_saved_users(&self.config);
+        }
+        Ok(())
     }
 
     /// Goes on with ACL SAVE.
@@ -306,6 +310,9 @@ impl Server {
                 self.adopt_users();
                 let is_stored = self.storage.try_sync_nodes_file(&self.engine, self.reactor.now())
                     && !self.storage.is_nodes_file_behind();
+                if is_stored {
+                    self.security.remove_copy_of_saved_users(&self.config);
+                }
                 let error = result.err().or_else(|| (!is_stored).then(|| TABLE_NOT_SAVED.to_owned()));
                 let (error, cause) = (error.map(|why| format!("ERR {why}")), Cause::default());
                 for client in clients {

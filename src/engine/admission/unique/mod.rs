@@ -27,6 +27,7 @@ use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Lifecycle, Suspension};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::memory::meter::Reservation;
 use crate::engine::store::phase::Phase;
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
 use crate::types::ownership::Stage;
@@ -100,7 +101,7 @@ impl Addition {
 pub(super) struct Asker {
     client: Option<ClientId>,
     wish: Wish,
-    bytes: usize,
+    reservation: Reservation,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,11 +203,15 @@ impl Searches {
 
 impl Asker {
     fn new(client: Option<ClientId>, wish: Wish) -> Asker {
-        let job = match &wish {
+        Asker { client, wish, reservation: Reservation::default() }
+    }
+
+    fn bytes(&self) -> usize {
+        let job = match &self.wish {
             Wish::Add(addition) => size_of::<Addition>() + addition.job.body.len(),
             Wish::Commit { .. } | Wish::Show | Wish::Cancel => 0,
         };
-        Asker { client, wish, bytes: size_of::<Asker>() + job }
+        size_of::<Asker>() + job
     }
 }
 
@@ -307,8 +312,9 @@ impl Searches {
         store.rt.work_by(at);
     }
 
-    fn search(&mut self, store: &mut Store, key: KeyMark, queue: &[u8], name: &[u8], asker: Asker) {
-        store.memory.waiters += asker.bytes;
+    fn search(&mut self, store: &mut Store, key: KeyMark, queue: &[u8], name: &[u8], mut asker: Asker) {
+        let bytes = asker.bytes();
+        store.extend(&mut asker.reservation, bytes);
         if let Some(client) = asker.client {
             store.rt.blocked.insert(client, WaitsFor::Key);
         }

@@ -337,7 +337,7 @@ impl Searches {
     pub(super) fn pop_front(&mut self, store: &mut Store, key: KeyMark) -> (Option<ClientId>, Wish) {
         let search = self.by_key.get_mut(&key).expect("somebody waits for it");
         let asker = search.askers.pop_front().expect("somebody waits for it");
-        store.memory.waiters -= asker.bytes;
+        store.release(asker.reservation);
         if search.askers.is_empty() {
             self.plan_search(store, key, UnixMillis::NEVER);
             self.by_key.remove(&key);

@@ -19,6 +19,11 @@ impl Binding {
         [BIND, queue].concat().into()
     }
 
+    /// The field that marks the binding of this queue as made by a user that may only write the queue.
+    pub(crate) fn writer_field_for(queue: &[u8]) -> Box<[u8]> {
+        [BOUND_BY_WRITER, queue].concat().into()
+    }
+
     /// What a binding of this queue counts against the limit of its topic. Each job of the topic lists the queue and a time.
     pub(crate) fn bytes_for(queue: &[u8]) -> usize {
         queue.len() + 16
@@ -34,3 +39,9 @@ impl Binding {
 
 /// What the name of a field begins with that binds a queue to a topic. The rest is the name of the queue, the value the filter.
 pub(crate) const BIND: &[u8] = b"bind/";
+const BOUND_BY_WRITER: &[u8] = b"bound-by-writer/";
+
+/// Whether a field of a topic is a binding or the mark of one.
+pub(crate) fn is_of_binding(field: &[u8]) -> bool {
+    field.starts_with(BIND) || field.starts_with(BOUND_BY_WRITER)
+}

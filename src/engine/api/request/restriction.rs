@@ -2,7 +2,7 @@
 
 use crate::types::glob;
 
-/// The user that starts a MOVE or a REPLAY, and its permissions at that time.
+/// The user that starts a MOVE, a REPLAY or a bulk operation, and its permissions at that time.
 #[derive(Clone, Debug)]
 pub struct Restriction {
     pub(crate) user: Box<[u8]>,

@@ -55,6 +55,16 @@ pub enum ReplayJobs<'a> {
     Stop,
 }
 
+/// What the user that makes a binding may do with the bound queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Binder {
+    /// Read and write it, and so remove its jobs.
+    #[default]
+    Owner,
+    /// Only add jobs. Its binding must not make `idle-delete` remove the queue.
+    Writer,
+}
+
 /// What is said or asked about topics.
 #[derive(Debug)]
 pub enum TopicRequest<'a> {

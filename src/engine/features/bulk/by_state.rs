@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use super::moving::{self, MOST_IN_TRANSIT};
+use super::turns::{BulkCall, Turn, Turns, UserName};
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::input::ClientId;
@@ -82,6 +83,7 @@ struct Tally {
 #[derive(Debug)]
 struct Operation {
     client: Option<ClientId>,
+    user: Option<UserName>,
     /// Whether it names one job by its ID. It is then complete as soon as any node has handled that job.
     is_single: bool,
     tally: Tally,
@@ -116,11 +118,17 @@ pub(crate) struct BulkOperations {
     waiting: VecDeque<Task>,
     waiting_bytes: usize,
     counts: Gather<Operation>,
+    turns: Turns,
 }
 
 impl BulkOperations {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.tasks.iter().map(|task| task.next_at).chain(self.counts.next_deadline()).min()
+        let turn = self.turns.is_due().then_some(UnixMillis(0));
+        self.tasks.iter().map(|task| task.next_at).chain(self.counts.next_deadline()).chain(turn).min()
+    }
+
+    pub(crate) fn jobs_were_flushed(&mut self) {
+        self.turns.jobs_were_flushed();
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -133,27 +141,62 @@ impl BulkOperations {
 }
 
 impl BulkOperations {
-    /// Starts an operation on all nodes that can be reached, this one included.
+    /// Starts an operation, now or when it is its turn. `user` is set if that user has limited queues.
     pub(crate) fn begin_bulk(
         &mut self,
         store: &mut Store,
         replicator: &mut Replicator,
-        client: Option<ClientId>,
-        order: Order,
-        search: &JobSearch<'_>,
+        call: BulkCall,
+        user: Option<UserName>,
         out: &mut Effects,
     ) {
-        let asked = store.nodes.responsive();
-        let operation =
-            Operation { client, is_single: JobId::parse(&search.text).is_ok(), tally: Tally::default() };
-        let number = self.counts.begin(operation, store.nodes.members(), asked, store.rt.now + TIMEOUT);
+        let (client, deadline) = (call.client, store.rt.now + TIMEOUT);
         if let Some(client) = client {
             store.rt.blocked.insert(client, WaitsFor::Nodes);
         }
-        let message =
-            Message::Order { number, ends: order == Order::End, search: Box::new(search.to_static()) };
+        let turn = match &user {
+            Some(user) => self.turns.ask(store, user, call, deadline),
+            None => Turn::Now(call),
+        };
+        match turn {
+            Turn::Now(call) => self.start(store, replicator, (call, user, deadline), out),
+            Turn::Later => {}
+            Turn::Refused => answer(store, client, 0, Some(PartialCause::Busy), out),
+        }
+    }
+
+    /// Starts an operation on all nodes that can be reached, this one included.
+    fn start(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        (call, user, deadline): (BulkCall, Option<UserName>, UnixMillis),
+        out: &mut Effects,
+    ) {
+        let (BulkCall { client, order, search }, asked) = (call, store.nodes.responsive());
+        let is_single = JobId::parse(&search.text).is_ok();
+        let operation = Operation { client, user, is_single, tally: Tally::default() };
+        let number = self.counts.begin(operation, store.nodes.members(), asked, deadline);
+        let message = Message::Order { number, ends: order == Order::End, search: Box::new(search.clone()) };
         store.nodes.send_all(asked, &message, out);
-        self.bulk_message(store, replicator, NodeIndex::MYSELF, number, order, search, out);
+        self.bulk_message(store, replicator, NodeIndex::MYSELF, number, order, &search, out);
+    }
+
+    /// Starts an operation that has waited for another one of its user.
+    pub(crate) fn start_waiting_bulk(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) {
+        match self.turns.next_call(store) {
+            Some((call, user, deadline)) if deadline <= store.rt.now => {
+                self.turns.end(store, user);
+                answer(store, call.client, 0, Some(PartialCause::Busy), out);
+            }
+            Some((call, user, deadline)) => self.start(store, replicator, (call, Some(user), deadline), out),
+            None => {}
+        }
     }
 
     /// ORDER: a client of this or another node has started an operation.
@@ -219,7 +262,7 @@ impl BulkOperations {
             store.rt.work_by(store.rt.now + PAUSE);
         }
         while let Some(gathered) = self.counts.pop_overdue(store.rt.now) {
-            answer_count(store, gathered, out);
+            answer_count(store, &mut self.turns, gathered, out);
         }
     }
 
@@ -280,7 +323,7 @@ impl BulkOperations {
             .counts
             .reply(number, sender, |Operation { tally, .. }| tally.jobs = tally.jobs.saturating_add(jobs))
         {
-            answer_count(store, gathered, out);
+            answer_count(store, &mut self.turns, gathered, out);
         }
     }
 }
@@ -367,8 +410,8 @@ fn queue_now(
 }
 
 /// A plain count says that no matching job is left.
-fn answer_count(store: &mut Store, gathered: Gathered<Operation>, out: &mut Effects) {
-    let (Operation { client, is_single, tally }, missing) = match gathered {
+fn answer_count(store: &mut Store, turns: &mut Turns, gathered: Gathered<Operation>, out: &mut Effects) {
+    let (Operation { client, user, is_single, tally }, missing) = match gathered {
         Gathered::Complete(operation) => (operation, 0),
         Gathered::Partial(operation, missing) => (operation, missing.len()),
     };
@@ -377,7 +420,20 @@ fn answer_count(store: &mut Store, gathered: Gathered<Operation>, out: &mut Effe
         0 => tally.omission.map(Omission::cause),
         _ => Some(PartialCause::Unanswered(missing)),
     };
+    if let Some(user) = user {
+        turns.end(store, user);
+    }
+    answer(store, client, tally.jobs, cause, out);
+}
+
+fn answer(
+    store: &mut Store,
+    client: Option<ClientId>,
+    jobs: u64,
+    cause: Option<PartialCause>,
+    out: &mut Effects,
+) {
     let Some(client) = client.filter(|client| store.rt.blocked.waits_for(*client).is_some()) else { return };
-    let partial = |cause| Reply::Refused(Refusal::Partial { jobs: tally.jobs, cause });
-    store.rt.blocked.answer(client, cause.map_or(Reply::Int(tally.jobs as i64), partial), out);
+    let partial = |cause| Reply::Refused(Refusal::Partial { jobs, cause });
+    store.rt.blocked.answer(client, cause.map_or(Reply::Int(jobs as i64), partial), out);
 }

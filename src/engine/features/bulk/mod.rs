@@ -4,3 +4,4 @@ pub(crate) mod by_state;
 pub(crate) mod matches;
 pub(crate) mod moving;
 pub(crate) mod purge;
+pub(crate) mod turns;

@@ -5,19 +5,20 @@ pub(crate) mod transfers;
 
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::PolicyField;
-use crate::engine::api::policy::binding::{BIND, Binding};
+use crate::engine::api::policy::binding::is_of_binding;
 use crate::engine::api::policy::purge::is_of_purge;
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
+use crate::engine::features::topics;
 use crate::engine::store::Store;
 use crate::engine::store::memory::meter::Cost;
 use crate::engine::store::policy::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
 use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
 use crate::types::value::Value as _;
-use crate::types::{Filter, Millis, UnixMillis};
+use crate::types::{Millis, UnixMillis};
 
 /// QCONF.
 pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) -> Reply {
@@ -47,9 +48,8 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
         }
         QConf::List => {
             let rows = store.queues.policies.rows();
-            let rows = rows.filter(|row| {
-                row.stamp.is_some() && !is_of_schedule(row.field) && !row.field.starts_with(BIND)
-            });
+            let rows = rows
+                .filter(|row| row.stamp.is_some() && !is_of_schedule(row.field) && !is_of_binding(row.field));
             let rows = rows.filter_map(|row| {
                 Some(vec![row.queue.into_owned(), row.field.to_vec(), row.value?.to_vec()])
             });
@@ -98,7 +98,7 @@ fn delete(store: &mut Store, queue: &[u8], fields: &[PolicyField], out: &mut Eff
         // Purged jobs must not come back, a tenant's users must not lift its limits, and bindings go by QUNBIND.
         !is_of_purge(name)
             && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
-            && !name.starts_with(BIND)
+            && !is_of_binding(name)
     };
     let mut names = store.queues.policies.fields_of(queue);
     names.retain(|name| is_deleted(name));
@@ -248,13 +248,9 @@ pub(crate) fn stored_by<'a>(store: &Store, request: &Request<'a>) -> Option<Stor
         {
             (*queue, row(queue, filter.as_deref().map_or(0, |filter| filter.text().len())))
         }
-        Request::Topic(TopicRequest::Bind { topic, queue, filter }) => (
+        Request::Topic(TopicRequest::Bind { topic, queue, filter }, binder) => (
             *topic,
-            policies.growth(
-                topic,
-                &Binding::field_for(queue),
-                filter.as_ref().map_or(&b""[..], Filter::text),
-            ),
+            topics::growth(store, topic, &topics::binding(store, topic, queue, filter.as_ref(), *binder)),
         ),
         Request::Cron(cron) => match &**cron {
             // Its state and its last run take a row each.

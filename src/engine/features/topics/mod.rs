@@ -6,8 +6,9 @@ pub(crate) mod subscriptions;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::reply::{Refusal, Reply};
-use crate::engine::api::request::topics::TopicRequest;
+use crate::engine::api::request::topics::{Binder, TopicRequest};
 use crate::engine::store::Store;
+use crate::engine::store::policy::FieldValue;
 use crate::types::policy::RowRef;
 use crate::types::{Filter, PolicyRow};
 
@@ -15,21 +16,26 @@ use crate::types::{Filter, PolicyRow};
 const MAX_QUEUE_NAME: usize = 16 * 1024;
 
 /// QBIND, QUNBIND and QBINDINGS.
-pub(crate) fn topic(store: &mut Store, request: TopicRequest<'_>, out: &mut Effects) -> Reply {
+pub(crate) fn topic(
+    store: &mut Store,
+    request: TopicRequest<'_>,
+    binder: Binder,
+    out: &mut Effects,
+) -> Reply {
     match request {
         TopicRequest::Bind { topic, queue, filter } => {
-            let value = filter.as_ref().map_or(&b""[..], Filter::text);
-            if let Err(why) = check_room(store, topic, queue, value) {
+            let values = binding(store, topic, queue, filter.as_ref(), binder);
+            if let Err(why) = check_room(store, topic, queue, &values) {
                 return Reply::Refused(why);
             }
-            store.change_policy(topic, vec![(Binding::field_for(queue), Some(value.into()))], out);
+            store.change_policy(topic, values, out);
             store.store_policies(out);
             Reply::Ok
         }
         TopicRequest::Unbind { topic, queue } => {
             let is_bound = store.queues.policies.is_bound(topic, queue);
             if is_bound || store.deletes_unknown_values(topic) {
-                store.change_policy(topic, vec![(Binding::field_for(queue), None)], out);
+                unbind(store, topic, queue, out);
                 store.store_policies(out);
             }
             Reply::Int(i64::from(is_bound))
@@ -50,13 +56,46 @@ pub(crate) fn topic(store: &mut Store, request: TopicRequest<'_>, out: &mut Effe
     }
 }
 
-fn check_room(store: &Store, topic: &[u8], queue: &[u8], filter: &[u8]) -> Result<(), Refusal> {
+/// The values of the topic that QBIND sets. A writer's new binding is marked, until an owner of the queue repeats it.
+pub(crate) fn binding(
+    store: &Store,
+    topic: &[u8],
+    queue: &[u8],
+    filter: Option<&Filter>,
+    binder: Binder,
+) -> Vec<FieldValue> {
+    let mark = match binder {
+        Binder::Owner => removal_of_mark(store, topic, queue),
+        Binder::Writer if store.queues.policies.is_bound(topic, queue) => None,
+        Binder::Writer => Some((Binding::writer_field_for(queue), Some(Box::default()))),
+    };
+    let value = filter.map_or(&b""[..], Filter::text);
+    mark.into_iter().chain([(Binding::field_for(queue), Some(value.into()))]).collect()
+}
+
+fn removal_of_mark(store: &Store, topic: &[u8], queue: &[u8]) -> Option<FieldValue> {
+    store.queues.policies.is_bound_by_writer(topic, queue).then(|| (Binding::writer_field_for(queue), None))
+}
+
+fn unbind(store: &mut Store, topic: &[u8], queue: &[u8], out: &mut Effects) {
+    let values = [(Binding::field_for(queue), None)].into_iter().chain(removal_of_mark(store, topic, queue));
+    store.change_policy(topic, values.collect(), out);
+}
+
+/// How many bytes these values add to the policy map.
+pub(crate) fn growth(store: &Store, topic: &[u8], values: &[FieldValue]) -> usize {
+    let growth =
+        |(field, value): &FieldValue| Some(store.queues.policies.growth(topic, field, value.as_ref()?));
+    values.iter().filter_map(growth).sum()
+}
+
+fn check_room(store: &Store, topic: &[u8], queue: &[u8], values: &[FieldValue]) -> Result<(), Refusal> {
     let policies = &store.queues.policies;
     let bytes = policies.binding_bytes(topic) + Binding::bytes_for(queue);
     if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > store.max_binding_bytes())
     {
         Err(Refusal::TooManyBindings)
-    } else if !policies.has_room_for(policies.growth(topic, &Binding::field_for(queue), filter)) {
+    } else if !policies.has_room_for(growth(store, topic, values)) {
         Err(Refusal::PoliciesFull)
     } else {
         Ok(())

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bus::Matching;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
-use crate::engine::api::policy::binding::Binding;
 use crate::engine::api::request::{Order, QConf};
 use crate::engine::features::bulk::by_state::BulkOperations;
+use crate::engine::features::bulk::turns::BulkCall;
 use crate::engine::features::qconf;
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
@@ -75,8 +75,7 @@ impl Subscriptions {
 
     fn list_subscriptions(&mut self, store: &mut Store) {
         let (policies, Subscriptions { used_at, looks, .. }) = (&store.queues.policies, self);
-        let names: BTreeSet<&[u8]> =
-            policies.bound_queues().filter(|name| !policies.told(name).idle_delete.is_zero()).collect();
+        let names: BTreeSet<&[u8]> = policies.queues_deleted_if_idle().collect();
         used_at.retain(|name, _| names.contains(&**name));
         // A queue whose idle time became shorter begins anew: the other nodes have reported its workers too seldom.
         looks.retain(|(at, name)| {
@@ -146,19 +145,13 @@ impl Subscriptions {
         );
         self.used_at.remove(name);
         for topic in store.queues.policies.topics_of(name) {
-            store.change_policy(&topic, vec![(Binding::field_for(name), None)], out);
+            super::unbind(store, &topic, name, out);
         }
         if !name.ends_with(b"*") {
             qconf::qconf(store, QConf::Del { queue: name, fields: Vec::new() }, out);
         }
-        bulk.begin_bulk(
-            store,
-            replicator,
-            None,
-            Order::End,
-            &JobSearch { queue: Some(name.into()), ..JobSearch::default() },
-            out,
-        );
+        let search = JobSearch { queue: Some(name.to_vec().into()), ..JobSearch::default() };
+        bulk.begin_bulk(store, replicator, BulkCall { client: None, order: Order::End, search }, None, out);
     }
 }
 

@@ -110,7 +110,7 @@ pub(crate) struct Claim {
     shares: Option<Box<Shares>>,
 }
 
-/// A claim that was granted. It counts until [`Store::release`].
+/// A claim that was granted. It counts until [`Store::release`], or until a flush, after which it must be dropped.
 #[derive(Debug, Default)]
 #[must_use]
 pub(crate) struct Reservation {
@@ -191,10 +191,16 @@ impl Store {
         Reservation { bytes: total.waits as usize, shares }
     }
 
-    /// A blocked request holds a few more bytes, which only the node counts.
+    /// Work that was admitted already holds more bytes, which only the node counts.
     pub(crate) fn extend(&mut self, reservation: &mut Reservation, bytes: usize) {
         self.memory.waiters += bytes;
         reservation.bytes += bytes;
+    }
+
+    /// Undoes [`Store::extend`].
+    pub(crate) fn shrink(&mut self, reservation: &mut Reservation, bytes: usize) {
+        self.memory.waiters -= bytes;
+        reservation.bytes -= bytes;
     }
 
     #[inline]

@@ -306,6 +306,18 @@ impl PolicyMap {
         self.bound.iter().map(|(queue, _)| &**queue)
     }
 
+    /// The queues that `idle-delete` applies to, perhaps repeatedly. A writer's binding does not count.
+    pub(crate) fn queues_deleted_if_idle(&self) -> impl Iterator<Item = &[u8]> {
+        let applies = |(queue, topic): &&(Name, Name)| {
+            !self.told(queue).idle_delete.is_zero() && !self.is_bound_by_writer(topic, queue)
+        };
+        self.bound.iter().filter(applies).map(|(queue, _)| &**queue)
+    }
+
+    pub(crate) fn is_bound_by_writer(&self, topic: &[u8], queue: &[u8]) -> bool {
+        self.value(topic, &Binding::writer_field_for(queue)).is_some()
+    }
+
     /// The topics and patterns that a queue is bound to.
     pub(crate) fn topics_of(&self, queue: &[u8]) -> Vec<Name> {
         let from = self.bound.range((Name::from(queue), Name::default())..);

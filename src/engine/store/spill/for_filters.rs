@@ -1,7 +1,7 @@
 //! Bodies for filters with BODY: how many one step parses, and a small cache of spilled ones.
 //!
 //! JSCAN, MOVE and admission cannot wait for the disk, but all of them try again. One that meets a spilled body asks for it and
-//! for those that it will need next, and finds them here later.
+//! for those that it will need next, and finds them here later. The cache counts against `maxmemory`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,9 +16,10 @@ use crate::types::{Filter, JobId, JsonBody, Millis, PendingBody, ReadFailure, Sp
 pub(crate) const PARSED_AT_ONCE: usize = 256 << 10;
 /// What a body counts beside its bytes.
 const BODY_OVERHEAD: usize = 256;
-/// The same for one fetch, and the limit of the cache.
+/// The same for one fetch, unless `maxmemory` is small.
 const FETCHED_AT_ONCE: usize = 1 << 20;
-const CACHED_BYTES: usize = 4 << 20;
+/// How many fetches the cache holds, so that scans which run together do not evict each other's bodies.
+const FETCHES_CACHED: usize = 4;
 /// How many jobs may be noted for the next fetch. Whoever finds no room asks again.
 const MOST_WANTED: usize = 4096;
 /// How long the cache outlasts its last fetch, and how long a fetch keeps the next one from starting.
@@ -30,6 +31,8 @@ pub(crate) struct FilterBodies {
     /// The oldest first.
     order: VecDeque<JobId>,
     bytes: usize,
+    /// How many bodies the last fetch has brought. They stay, or its scan would never advance.
+    last_fetched: usize,
     wanted: Vec<JobId>,
     is_fetching: bool,
     expires_at: Option<UnixMillis>,
@@ -38,6 +41,25 @@ pub(crate) struct FilterBodies {
 impl FilterBodies {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         if self.wanted.is_empty() || self.is_fetching { self.expires_at } else { Some(UnixMillis(0)) }
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Frees what can be freed while memory is short.
+    pub(crate) fn keep_last_fetch(&mut self) {
+        self.evict(0, self.last_fetched);
+    }
+
+    fn evict(&mut self, most_bytes: usize, least_bodies: usize) {
+        while self.bytes > most_bytes
+            && self.order.len() > least_bodies
+            && let Some(old) = self.order.pop_front().and_then(|job| self.cached.remove(&job))
+        {
+            self.bytes -= cost(old.wanted());
+        }
     }
 
     fn get(&self, job: &JobId, at: SpilledBody) -> Option<&PendingBody> {
@@ -51,6 +73,10 @@ fn cost(len: usize) -> usize {
 }
 
 impl Store {
+    fn fetch_size_for_filters(&self) -> usize {
+        (self.transfer_window() as usize / FETCHES_CACHED).clamp(1, FETCHED_AT_ONCE)
+    }
+
     /// A job's body as filters see it. `None` until it has been fetched.
     pub(crate) fn body_for_filters<'a>(&'a self, job: &'a Job) -> Option<Result<JsonBody<'a>, ReadFailure>> {
         let bytes = match job.body.bytes() {
@@ -124,6 +150,7 @@ impl Store {
     }
 
     pub(in crate::engine::store) fn fetch_bodies_for_filters(&mut self, out: &mut Effects) {
+        let fetch_size = self.fetch_size_for_filters();
         let bodies = &mut self.spiller.for_filters;
         let wanted = std::mem::take(&mut bodies.wanted);
         if bodies.expires_at.is_some_and(|at| at <= self.rt.now) {
@@ -132,7 +159,7 @@ impl Store {
         let (mut reads, mut bytes) = (BTreeMap::new(), 0);
         for job in wanted.iter().filter_map(|id| self.jobs.find(id)).map(|index| &self.jobs[index]) {
             if let Some(at) = job.body.spilled().filter(|_| job.body.len() <= JsonBody::MAX_LEN)
-                && bytes < FETCHED_AT_ONCE
+                && bytes < fetch_size
                 && bodies.get(&job.id, at).is_none()
                 && reads.insert((at, job.id), PendingBody::whole(job.id, at)).is_none()
             {
@@ -147,7 +174,9 @@ impl Store {
 
     /// The reads of a fetch are complete.
     pub(crate) fn bodies_for_filters_came(&mut self, reads: Vec<PendingBody>) {
+        let most_bytes = FETCHES_CACHED * self.fetch_size_for_filters();
         let bodies = &mut self.spiller.for_filters;
+        bodies.last_fetched = reads.len();
         (bodies.is_fetching, bodies.expires_at) = (false, Some(self.rt.now + LIFETIME));
         self.rt.work_by(self.rt.now + LIFETIME);
         for read in reads.into_iter().filter(PendingBody::is_complete) {
@@ -158,10 +187,7 @@ impl Store {
                 None => bodies.order.push_back(job),
             }
         }
-        while bodies.bytes > CACHED_BYTES
-            && let Some(old) = bodies.order.pop_front().and_then(|job| bodies.cached.remove(&job))
-        {
-            bodies.bytes -= cost(old.wanted());
-        }
+        // A large body is a fetch of its own.
+        bodies.evict(most_bytes, bodies.last_fetched.max(FETCHES_CACHED - 1));
     }
 }

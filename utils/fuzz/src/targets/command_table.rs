@@ -189,7 +189,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         words
     };
     let words = match request {
-        Request::Order { order, search } => {
+        Request::Order { order, search, .. } => {
             let mut words = Words::new(if *order == Order::End { "CANCEL" } else { "ENQUEUE" });
             words.add("IN");
             words.bytes(search.queue.as_deref().unwrap_or(b"*"));
@@ -309,7 +309,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words
         }
         Request::Replay { queue, what, .. } => replay(queue, what),
-        Request::Topic(request) => topic(request),
+        Request::Topic(request, _) => topic(request),
         Request::Move { from, what, .. } => {
             let mut words = on_queue("MOVE", from);
             match what {

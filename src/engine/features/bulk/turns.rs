@@ -1,0 +1,129 @@
+//! Keeps one user's bulk operations from taking all places on the nodes.
+//!
+//! The other nodes do not learn whose an operation is. So the node of the client starts only a few for each user with limited
+//! queues. The rest wait here, within the memory of their tenant.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::engine::api::input::ClientId;
+use crate::engine::api::request::Order;
+use crate::engine::store::Store;
+use crate::engine::store::memory::meter::{Claim, Cost, Reservation};
+use crate::types::{JobSearch, UnixMillis};
+
+/// How many operations of one user run at a time, and how much memory its waiting ones may take.
+const MOST_RUNNING: usize = 10;
+const MOST_WAITING_BYTES: usize = 4 << 20;
+
+pub(super) type UserName = Box<[u8]>;
+
+/// An ENQUEUE IN or a CANCEL IN.
+#[derive(Debug)]
+pub(crate) struct BulkCall {
+    pub(crate) client: Option<ClientId>,
+    pub(crate) order: Order,
+    pub(crate) search: JobSearch<'static>,
+}
+
+impl BulkCall {
+    fn bytes(&self) -> usize {
+        size_of::<Waiting>() + self.search.queue.as_deref().map_or(0, <[u8]>::len) + self.search.text.len()
+    }
+}
+
+#[derive(Debug)]
+struct Waiting {
+    call: BulkCall,
+    deadline: UnixMillis,
+    reservation: Reservation,
+}
+
+#[derive(Debug, Default)]
+struct OfUser {
+    running: usize,
+    waiting: VecDeque<Waiting>,
+    waiting_bytes: usize,
+}
+
+/// What becomes of a new operation.
+pub(super) enum Turn {
+    Now(BulkCall),
+    Later,
+    Refused,
+}
+
+/// The users that have operations.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    by_user: BTreeMap<UserName, OfUser>,
+    /// An entry for each operation that has ended, and whose place is not passed on yet.
+    ended: VecDeque<UserName>,
+}
+
+impl Turns {
+    pub(super) fn ask(
+        &mut self,
+        store: &mut Store,
+        user: &[u8],
+        call: BulkCall,
+        deadline: UnixMillis,
+    ) -> Turn {
+        let own = self.by_user.entry(user.into()).or_default();
+        if own.running < MOST_RUNNING {
+            own.running += 1;
+            return Turn::Now(call);
+        }
+        if own.waiting_bytes + call.bytes() > MOST_WAITING_BYTES {
+            return Turn::Refused;
+        }
+        let mut claim = Claim::default();
+        claim.add(store, call.search.queue.as_deref(), Cost::wait(call.bytes()));
+        let Ok(reservation) = store.reserve(claim) else { return Turn::Refused };
+        own.waiting_bytes += call.bytes();
+        own.waiting.push_back(Waiting { call, deadline, reservation });
+        Turn::Later
+    }
+
+    /// One of the user's operations has ended.
+    pub(super) fn end(&mut self, store: &mut Store, user: UserName) {
+        match self.by_user.get_mut(&user) {
+            Some(own) if own.waiting.is_empty() => self.free_place(&user),
+            _ => {
+                self.ended.push_back(user);
+                store.rt.work_by(store.rt.now);
+            }
+        }
+    }
+
+    fn free_place(&mut self, user: &[u8]) {
+        let own = self.by_user.get_mut(user).expect("it has a running operation");
+        own.running -= 1;
+        if own.running == 0 {
+            self.by_user.remove(user);
+        }
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        !self.ended.is_empty()
+    }
+
+    /// The next operation that takes the place of an ended one, with its user and its deadline.
+    pub(super) fn next_call(&mut self, store: &mut Store) -> Option<(BulkCall, UserName, UnixMillis)> {
+        loop {
+            let user = self.ended.pop_front()?;
+            let own = self.by_user.get_mut(&user).expect("the ended operation still counts");
+            if let Some(Waiting { call, deadline, reservation }) = own.waiting.pop_front() {
+                own.waiting_bytes -= call.bytes();
+                store.release(reservation);
+                return Some((call, user, deadline));
+            }
+            self.free_place(&user);
+        }
+    }
+
+    /// The memory account was reset.
+    pub(super) fn jobs_were_flushed(&mut self) {
+        let waiting = self.by_user.values_mut().flat_map(|own| &mut own.waiting);
+        waiting.for_each(|waiting| waiting.reservation = Reservation::default());
+    }
+}
