@@ -37,7 +37,7 @@ const MAX_BODY_CONDITIONS: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     text: Box<[u8]>,
-    root: Expression,
+    root: Box<Expression>,
     /// Whether it has OR, parentheses or BODY.
     is_extended: bool,
     reads_body: bool,
@@ -157,7 +157,12 @@ impl Filter {
             return expected(parser.rest, "AND or OR between two conditions");
         }
         let reads_body = parser.body_conditions > 0;
-        Ok(Filter { text: text.into(), root, is_extended: parser.is_extended || reads_body, reads_body })
+        Ok(Filter {
+            text: text.into(),
+            root: root.into(),
+            is_extended: parser.is_extended || reads_body,
+            reads_body,
+        })
     }
 
     /// The text that it was read from.

@@ -5,7 +5,9 @@ use disque::resp::Value;
 use crate::acl::{all_text, is_denied, log_in};
 use crate::policies::all_succeed;
 use crate::support::{Connection, Scratch, Server, free_port};
-use crate::tools::{client_line, info_number, launch, run_to_end, text, wait_until, words};
+use crate::tools::{
+    client_line, freeze, info_number, launch, run_to_end, text, wait_blocked, wait_until, words,
+};
 
 fn ok(client: &mut Connection, lines: &[&str]) {
     for line in lines {
@@ -56,6 +58,70 @@ fn a_writer_cannot_bind_a_queue_that_idle_delete_would_then_remove() {
     ok(&mut writer, &["QBIND a.topic b.inbox", "QBIND a.topic a.own"]);
     ok(&mut operator, &["QBIND a.topic b.screen.2"]);
     ok(&mut writer, &["QBIND a.topic b.screen.2 WHERE x=1"]);
+}
+
+#[test]
+fn the_binding_of_a_writer_does_not_count_for_a_later_idle_delete() {
+    let (_server, mut operator, mut writer) = start(&[], "~a.* %W~b.*");
+    ok(&mut writer, &["QBIND a.topic b.inbox", "QBIND a.topic b.screen", "QBIND a.topic b.inbox WHERE x=1"]);
+    writer.run("ADDJOB a.topic x 0 ATTR x 1");
+    assert_eq!(
+        (writer.run("QCONF DEL a.topic"), all_text(&writer.run("QCONF LIST"))),
+        (Value::Int(0), String::new())
+    );
+    // The owner makes one binding its own. That queue is removed later than the other would be.
+    ok(
+        &mut operator,
+        &[
+            "QBIND a.topic b.screen",
+            "QCONF SET b.inbox idle-delete 100ms",
+            "QCONF SET b.screen idle-delete 500ms",
+        ],
+    );
+    wait_until("the owner's queue is removed", || len(&mut operator, "b.screen") == Value::Int(0));
+    assert_eq!(len(&mut operator, "b.inbox"), Value::Int(1));
+    assert!(all_text(&operator.run("QBINDINGS")).contains("b.inbox"));
+}
+
+#[test]
+fn the_bulk_commands_of_a_tenant_wait_at_its_node() {
+    let (server, mut operator, _) = start(&["--cluster-node-timeout", "60000"], "~a.*");
+    let other = Server::start(&["--cluster-node-timeout", "60000"]);
+    ok(
+        &mut operator,
+        &["QCONF SET a.* tenant-max-bytes 1mb", &format!("CLUSTER MEET 127.0.0.1 {}", other.port)],
+    );
+    wait_until("both nodes take part", || {
+        info_number(&mut operator, "cluster_reachable_nodes") == 1
+            && operator.run("CANCEL IN q STATE waiting") == Value::Int(0)
+    });
+    // No operation ends while the other node is stopped.
+    let frozen = freeze(&other);
+    let (mut blocked, long) = (Vec::new(), "x".repeat(400_000));
+    for count in 1..=12 {
+        let mut tenant = log_in(&server, "a");
+        tenant.send(&[
+            "CANCEL",
+            "IN",
+            "a.q",
+            "STATE",
+            "waiting",
+            "FIND",
+            if count > 10 { &long } else { "x" },
+        ]);
+        wait_blocked(&mut operator, count);
+        blocked.push(tenant);
+    }
+    let refusal = text(&log_in(&server, "a").run(&format!("CANCEL IN a.q STATE waiting FIND {long}")));
+    assert!(refusal.starts_with("PARTIAL") && refusal.contains("busy"), "{refusal}");
+    let mut bystander = server.connect();
+    operator.run("ADDJOB b.q x 0 REPLICATE 1");
+    bystander.send(&["CANCEL", "IN", "b.q", "STATE", "waiting"]);
+    wait_until("another user's operation runs", || len(&mut operator, "b.q") == Value::Int(0));
+    drop(frozen);
+    assert_eq!(bystander.reply(), Value::Int(1));
+    blocked.iter_mut().for_each(|tenant| assert_eq!(tenant.reply(), Value::Int(0)));
+    assert_eq!(log_in(&server, "a").run("CANCEL IN a.q STATE waiting"), Value::Int(0));
 }
 
 #[test]
@@ -161,6 +227,34 @@ fn acl_save_takes_many_iterations_and_its_file_undoes_no_later_change() {
     let users = operator.run("ACL LIST");
     drop(server);
     assert!(launch(dir.path(), args).connect().run("ACL LIST") == users);
+}
+
+#[test]
+fn an_interrupted_acl_save_undoes_no_change_and_hides_no_edit() {
+    let dir = Scratch::new();
+    let file = dir.path().join("users.acl");
+    std::fs::write(&file, "user back on\n").expect("it can be written");
+    let args = |port: &str| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl"));
+    let server = launch(dir.path(), args);
+    let (mut operator, mut saver) = (server.connect(), server.connect());
+    all_succeed(&mut operator, 0..5000, "ACL SETUSER u# on");
+    operator.run("ACL DELUSER back");
+    // The save takes its snapshot at the end of the iteration, and needs ten more to record the last user.
+    saver.send_raw(b"PING\r\nACL SAVE\r\n");
+    saver.reply();
+    operator.run("PING");
+    operator.send_raw(b"ACL SETUSER u999 off\r\nACL SETUSER back on\r\nSHUTDOWN\r\n");
+    operator.rest();
+    let saved = || std::fs::read_to_string(&file).expect("it is there");
+    wait_until("the file is written", || saved().contains("user u999 on"));
+    drop(server);
+    std::fs::write(&file, saved().replace("user u998 on", "user u998 off")).expect("it can be written");
+    let server = launch(dir.path(), args);
+    let users = all_text(&server.connect().run("ACL LIST"));
+    for user in ["user u999 off", "user back on", "user u998 off", "user u997 on"] {
+        assert!(users.contains(user), "{user}");
+    }
+    assert!(!dir.path().join("nodes.conf.acl-save").exists());
 }
 
 #[test]

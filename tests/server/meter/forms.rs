@@ -1,4 +1,4 @@
-//! The forms of each command, generated from the command table: one for each subcommand and argument.
+//! The forms of each command, generated from the command table: one for each subcommand, argument and choice of its value.
 
 use disque::command::{ArgDoc, ArgType, Repeats};
 use disque::internals::CommandSpec;
@@ -13,13 +13,20 @@ pub enum Shape {
     Many(usize),
 }
 
+/// An argument, and which of its [`choices`] it has.
+#[derive(Clone, Copy)]
+pub struct Focus {
+    arg: &'static ArgDoc,
+    choice: usize,
+}
+
 /// A command with some of its arguments, one of which is in focus.
 #[derive(Clone)]
 pub struct Form {
-    pub spec: &'static CommandSpec,
+    spec: &'static CommandSpec,
     subcommand: String,
     args: Vec<&'static ArgDoc>,
-    focus: Option<&'static ArgDoc>,
+    focus: Option<Focus>,
 }
 
 /// What the words of a command are made of.
@@ -31,15 +38,67 @@ pub struct Values {
 }
 
 /// Options without which others are refused, or the command would block.
-const COMPANIONS: [&[&str]; 3] = [&["TIMEOUT"], &["DEDUP"], &["QUEUE", "BODY"]];
+const COMPANIONS: [&[&str]; 4] = [&["TIMEOUT"], &["DEDUP"], &["GROUP"], &["QUEUE", "BODY"]];
+
+/// The values of an argument. `;` separates words, `#` stands for a new name within the tenant, and `$` for a job's ID.
+fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool) -> Vec<String> {
+    let fixed: &[&str] = match (spec.name, subcommand, arg.name) {
+        _ if arg.kind == ArgType::Flag => &[""],
+        (_, _, "subcommand") => &[subcommand],
+        (_, _, "queue") if !is_in_focus => &["a.q"],
+        ("getjob", _, "queue") => &["#", "PATTERN;#*"],
+        ("pause" | "qconf" | "qpurge", _, "queue") | ("qbind", _, "topic") => &["#", "#*"],
+        ("qconf", "SET", "field") => &["dead-queue;#"],
+        ("cron", "SET", "option") => &["GROUP;#"],
+        ("cron", "GET" | "PAUSE" | "RESUME" | "RUN", "name") => &["a.schedule"],
+        ("client", "SETINFO", "argument") => &["LIB-NAME;#"],
+        ("client", "REPLY" | "NO-EVICT" | "NO-TOUCH", "argument") => &["ON"],
+        ("client", "TRACKING" | "MAINT_NOTIFICATIONS", "argument") => &["OFF"],
+        ("acl", "CAT", "argument") => &["read"],
+        (_, _, "field") => &["retry"],
+        (_, _, "filter") => &["x = \"#\"", "(x = 1 OR y = \"#\")", "BODY(x.0) != \"#\""],
+        (_, _, "queue STATE state") => &["#;STATE;delayed", "a.q;STATE;waiting;FIND;#"],
+        (_, _, "username password") => &["a;secret"],
+        (_, _, "protocol-version") => &["3"],
+        _ if arg.name.contains('|') => return arg.name.split('|').map(Into::into).collect(),
+        _ => {
+            let words: Vec<&str> = arg.name.split(' ').map(|name| word(name, arg.kind)).collect();
+            return vec![words.join(";")];
+        }
+    };
+    fixed.iter().map(ToString::to_string).collect()
+}
+
+/// An unknown name gets a value of its type.
+fn word(name: &'static str, kind: ArgType) -> &'static str {
+    match (name, kind) {
+        ("id", _) => "$",
+        ("schedule", _) => "@daily",
+        ("place", _) => "UTC",
+        ("range", _) => "1s..2s",
+        ("cursor" | "index", _) => "0",
+        ("ms-timeout" | "copies" | "time" | "token", _) => "1",
+        (_, ArgType::Integer) => "1000",
+        (_, ArgType::Duration) => "1h",
+        _ if name.bytes().all(|byte| byte.is_ascii_uppercase()) => name,
+        _ => "#",
+    }
+}
+
+impl Focus {
+    /// Every argument with each of its choices. A command without arguments has one form without a focus.
+    pub fn all(spec: &'static CommandSpec) -> Vec<Option<Focus>> {
+        let args = spec.arguments().filter(|arg| arg.name != "subcommand");
+        let of_arg =
+            |arg| (0..choices(spec, "", arg, true).len()).map(move |choice| Some(Focus { arg, choice }));
+        let all: Vec<_> = args.flat_map(of_arg).collect();
+        if all.is_empty() { vec![None] } else { all }
+    }
+}
 
 impl Form {
     /// The ways to write a command with this argument, the best first. The table does not tell which of them are valid.
-    pub fn candidates(
-        spec: &'static CommandSpec,
-        subcommand: &str,
-        focus: Option<&'static ArgDoc>,
-    ) -> Vec<Form> {
+    pub fn candidates(spec: &'static CommandSpec, subcommand: &str, focus: Option<Focus>) -> Vec<Form> {
         let is_positional = |arg: &ArgDoc| arg.optional && arg.token.is_none();
         let positionals = spec.arguments().filter(|arg| is_positional(arg)).count();
         let form = |positionals: usize, companions: &[&str]| {
@@ -47,15 +106,19 @@ impl Form {
             let args = spec.arguments().filter(|arg| {
                 seen += usize::from(is_positional(arg));
                 !arg.optional
-                    || focus.is_some_and(|focus| std::ptr::eq(focus, *arg))
+                    || focus.is_some_and(|focus| std::ptr::eq(focus.arg, *arg))
                     || arg.token.map_or(seen <= positionals, |token| companions.contains(&token))
             });
             Form { spec, subcommand: subcommand.to_owned(), args: args.collect(), focus }
         };
-        (0..=positionals)
+        let mut all: Vec<Form> = (0..=positionals)
             .rev()
             .flat_map(|count| COMPANIONS.map(|companions| form(count, companions)))
-            .collect()
+            .collect();
+        // An option may take the place of a required argument.
+        all.extend(focus.map(|focus| Form { args: vec![focus.arg], ..all[0].clone() }));
+        all.dedup_by_key(|form| form.args.iter().map(|arg| std::ptr::from_ref(*arg)).collect::<Vec<_>>());
+        all
     }
 
     /// Whether the command waits for something unless it has a timeout.
@@ -72,74 +135,64 @@ impl Form {
     pub fn shapes(&self) -> Vec<Shape> {
         let mut shapes = vec![Shape::Small];
         if let Some(focus) = self.focus {
-            if focus.kind == ArgType::Text && focus.name != "id" {
+            if self.template(focus.arg).contains('#') {
                 shapes.extend([1000, 3900, 60_000, 1 << 20].map(Shape::Long));
             }
-            if focus.repeats != Repeats::Never {
+            if focus.arg.repeats != Repeats::Never {
                 shapes.extend([1000, 20_000].map(Shape::Many));
             }
         }
         shapes
     }
 
+    fn focus_on(&self, arg: &ArgDoc) -> Option<Focus> {
+        self.focus.filter(|focus| std::ptr::eq(focus.arg, arg))
+    }
+
+    fn template(&self, arg: &ArgDoc) -> String {
+        let focus = self.focus_on(arg);
+        choices(self.spec, &self.subcommand, arg, focus.is_some())
+            .swap_remove(focus.map_or(0, |focus| focus.choice))
+    }
+
     pub fn words(&self, shape: Shape, values: &mut Values) -> Vec<String> {
         let mut words = vec![self.spec.name.to_owned()];
         for arg in &self.args {
-            let is_in_focus = self.focus.is_some_and(|focus| std::ptr::eq(focus, *arg));
-            let (len, times) = match shape {
-                Shape::Long(len) if is_in_focus => (len, 1),
-                Shape::Many(times) if is_in_focus => (0, times),
-                _ => (0, 1),
+            let (padding, times) = match (shape, self.focus_on(arg)) {
+                (Shape::Long(len), Some(_)) => ("n".repeat(len), 1),
+                (Shape::Many(times), Some(_)) => (String::new(), times),
+                _ => (String::new(), 1),
             };
+            let template = self.template(arg);
+            let parts: Vec<&str> = template.split_terminator(';').collect();
             for time in 0..times {
                 words.extend(
                     arg.token.filter(|_| time == 0 || arg.repeats == Repeats::TokenAndValue).map(Into::into),
                 );
-                for name in arg.name.split(' ').filter(|_| arg.kind != ArgType::Flag) {
-                    self.push_value(name, (arg.kind, is_in_focus), len, values, &mut words);
-                }
+                words.extend(parts.iter().map(|part| values.fill(part, &padding)));
             }
         }
         words
     }
+}
 
-    /// An unknown name gets a value of its type, and a text is a name within the tenant.
-    fn push_value(
-        &self,
-        name: &str,
-        (kind, is_in_focus): (ArgType, bool),
-        len: usize,
-        values: &mut Values,
-        words: &mut Vec<String>,
-    ) {
-        values.serial += 1;
-        let serial = values.serial;
-        let fresh = || format!("a.{serial}{}", "n".repeat(len));
-        let word = match (name, kind) {
-            ("subcommand", _) => self.subcommand.clone(),
-            ("id", _) => values.ids[serial % values.ids.len()].clone(),
-            ("queue", _) if !is_in_focus => "a.q".into(),
-            ("field" | "option", _) => return words.extend(["retry", "1h"].map(Into::into)),
-            ("filter", _) => format!("x = \"{}\"", fresh()),
-            ("schedule", _) => "@daily".into(),
-            ("place", _) => "UTC".into(),
-            ("range", _) => "1s..2s".into(),
-            ("state", _) => "delayed".into(),
-            ("cursor", _) => "0".into(),
-            ("ms-timeout" | "copies" | "time", _) => "1".into(),
-            (_, ArgType::Integer) => "1000".into(),
-            (_, ArgType::Duration) => "1h".into(),
-            _ if let Some((first, _)) = name.split_once('|') => first.into(),
-            _ if name.bytes().all(|byte| byte.is_ascii_uppercase()) => name.into(),
-            _ => fresh(),
-        };
-        words.push(word);
+impl Values {
+    fn fill(&mut self, template: &str, padding: &str) -> String {
+        self.serial += 1;
+        match template.split_once('#') {
+            Some((before, after)) => format!("{before}a.{}{padding}{after}", self.serial),
+            None if template == "$" => self.ids[self.serial % self.ids.len()].clone(),
+            None => template.to_owned(),
+        }
     }
 }
 
 impl std::fmt::Display for Form {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let focus = self.focus.map(ArgDoc::syntax).unwrap_or_default();
-        write!(f, "{} {} {focus}", self.spec.name, self.subcommand)
+        let focus = self
+            .focus
+            .map(|Focus { arg, .. }| format!("{} {}", arg.token.unwrap_or(arg.name), self.template(arg)));
+        let text = format!("{} {} {}", self.spec.name, self.subcommand, focus.unwrap_or_default());
+        f.write_str(&text.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 }

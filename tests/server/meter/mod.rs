@@ -9,7 +9,7 @@ use std::io::{Read as _, Write as _};
 
 use disque::resp::Value;
 
-use crate::acl::log_in;
+use crate::acl::{all_text, log_in};
 use crate::http::Http;
 use crate::memory_relief::{ids_of, is_oom, pipeline};
 use crate::support::{Connection, Server};
@@ -207,14 +207,27 @@ fn unfinished_uploads_share_a_limit() {
 fn the_replies_of_a_pipeline_obey_the_output_limit() {
     let http = Http::start(&["--http-commands", "yes"]);
     let mut client = http.server.connect();
-    client.send(&["CONFIG", "SET", "client-output-buffer-limit", "normal 8mb 0 0"]);
+    client.send(&["CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0"]);
     assert_eq!(client.reply(), Value::ok());
-    client.run(&format!("ADDJOB q {} 0", "x".repeat(100_000)));
-    let peeks =
-        |count| http.post("/pipeline", JSON, &format!("[{}]", vec![r#"["QPEEK","q",1]"#; count].join(",")));
-    // The event loop applies the limit too, and is first if the HTTP thread lags.
-    assert!(matches!(peeks(200).code, 503 | 507));
-    assert_eq!(peeks(20).code, 200);
+    for (queue, len) in [("small", 60_000), ("large", 1_000_000)] {
+        client.run(&format!("ADDJOB {queue} {} 0", "x".repeat(len)));
+    }
+    // The socket takes the first reply while GETJOB blocks, so the event loop never holds as much as the limit.
+    let rest = r#"["GETJOB","TIMEOUT",1,"FROM","empty"],["QPEEK","large",1]"#;
+    let code = |first: &str| http.post("/pipeline", JSON, &format!(r#"[["QPEEK","{first}",1],{rest}]"#)).code;
+    assert_eq!([code("empty"), code("small")], [200, 507]);
+}
+
+#[test]
+fn a_repeated_option_or_attribute_keeps_its_last_value() {
+    let server = Server::start(&[]);
+    let (mut client, long) = (server.connect(), "v".repeat(4000));
+    let repeated = " ATTR a 1 b 22 a 333 PRIORITY 1 GROUP first PRIORITY 0 KEEP 5 GROUP g".repeat(1000);
+    let id = text(&client.run(&format!("ADDJOB q x 0 ATTR long {long}{repeated} ATTR b 4 PRIORITY 7")));
+    let shown = all_text(&client.run(&format!("SHOW {id}")));
+    for part in [&format!("long {long} a 333 b 4"), "priority 7", "group g"] {
+        assert!(shown.contains(part), "{shown}");
+    }
 }
 
 #[test]
@@ -252,4 +265,26 @@ fn repair_sends_large_jobs_a_few_at_a_time() {
     wait_until("all jobs are copied", || info_number(&mut spare.connect(), "registered_jobs") == 40);
     let growth = peak_rss_kib(&owner).saturating_sub(before) >> 10;
     assert!(growth < 16, "the repair took {growth} MB");
+}
+
+#[test]
+fn bodies_that_filters_read_count_against_the_node() {
+    let server = Server::start(&["--maxmemory", "8mb", "--appendonly", "yes"]);
+    let (mut client, number) = (server.connect(), "1".repeat(20_000));
+    let ids = pipeline(&mut client, (0..1000).map(|n| format!("ADDJOB q [{n},{number}] 0")));
+    let (mut cursor, mut found, mut least, mut most) = ("0".to_owned(), Vec::new(), u64::MAX, 0);
+    // No more bodies are spilled from now on, and the cache may have 2 MiB.
+    client.run("CONFIG SET maxmemory 32mb");
+    wait_until("the scan ends", || {
+        let used = info_number(&mut client, "used_memory");
+        least = least.min(used);
+        most = most.max(used - least);
+        let reply = client.run(&format!("JSCAN {cursor} BUSYLOOP WHERE BODY(0)=500"));
+        let Value::Array(page) = &reply else { panic!("{reply:?}") };
+        found.extend(ids_of(&page[1]));
+        cursor = text(&page[0]);
+        cursor == "0"
+    });
+    assert_eq!(found, ids_of(&ids[500]));
+    assert!((1 << 20..=2 << 20).contains(&most), "the cache counts {most} bytes");
 }
