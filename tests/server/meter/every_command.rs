@@ -34,8 +34,18 @@ const GROWTH: u64 = 16_000;
 /// The same for the process, which shows what no account has.
 const RESIDENT_GROWTH: u64 = 100_000;
 /// The forms for which an error is the right reply.
-const ALWAYS_REFUSED: [&str; 4] = [
+const ALWAYS_REFUSED: &[&str] = &[
     "loadjob data #",
+    "auth username #",
+    "auth password #",
+    "acl HELP",
+    "client MAINT_NOTIFICATIONS",
+    "cluster INFO argument #",
+    // A batch has no key.
+    "addjobs DEDUP #",
+    "addjobs WINDOW 1h",
+    "addjobs REPLACE",
+    "addjobs WITHSTATE",
     "qpurge WHERE BODY(x.0) != \"#\"",
     // There is no MULTI before them.
     "exec",
@@ -273,7 +283,7 @@ fn subcommands(spec: &CommandSpec, operator: &mut Connection) -> Vec<String> {
     let mut words: BTreeSet<String> = words.filter(is_subcommand).map(Into::into).collect();
     let (permissions, prefix) = (all_text(&operator.run("ACL CAT connection")), format!("{}|", spec.name));
     words.extend(permissions.split(' ').filter_map(|name| name.strip_prefix(&prefix)).map(str::to_uppercase));
-    if words.is_empty() { vec!["HELP".into()] } else { words.into_iter().collect() }
+    if words.is_empty() { vec!["INFO".into()] } else { words.into_iter().collect() }
 }
 
 /// Each policy that a tenant may set, with the values that its description names and one of its type.

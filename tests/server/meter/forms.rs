@@ -53,8 +53,9 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         ("cron", "GET" | "PAUSE" | "RESUME" | "RUN", "name") => &["a.schedule"],
         ("client", "SETINFO", "argument") => &["LIB-NAME;#"],
         ("client", "REPLY" | "NO-EVICT" | "NO-TOUCH", "argument") => &["ON"],
-        ("client", "TRACKING" | "MAINT_NOTIFICATIONS", "argument") => &["OFF"],
+        ("client", "TRACKING", "argument") => &["OFF"],
         ("acl", "CAT", "argument") => &["read"],
+("acl", "GENPASS", "argument") => &["4096"],
         (_, _, "field") => &["retry"],
         (_, _, "filter") => &["x = \"#\"", "(x = 1 OR y = \"#\")", "BODY(x.0) != \"#\""],
         (_, _, "queue STATE state") => &["#;STATE;delayed", "a.q;STATE;waiting;FIND;#"],
@@ -79,20 +80,23 @@ fn word(name: &'static str, kind: ArgType) -> &'static str {
         ("cursor" | "index", _) => "0",
         ("ms-timeout" | "copies" | "time" | "token", _) => "1",
         (_, ArgType::Integer) => "1000",
-        (_, ArgType::Duration) => "1h",
+        (_, ArgType::Duration) | ("duration", _) => "1h",
         _ if name.bytes().all(|byte| byte.is_ascii_uppercase()) => name,
         _ => "#",
     }
 }
 
 impl Focus {
-    /// Every argument with each of its choices. A command without arguments has one form without a focus.
+    /// Every argument with each of its choices. `None` is for commands and subcommands without arguments.
     pub fn all(spec: &'static CommandSpec) -> Vec<Option<Focus>> {
         let args = spec.arguments().filter(|arg| arg.name != "subcommand");
         let of_arg =
             |arg| (0..choices(spec, "", arg, true).len()).map(move |choice| Some(Focus { arg, choice }));
-        let all: Vec<_> = args.flat_map(of_arg).collect();
-        if all.is_empty() { vec![None] } else { all }
+        let mut all: Vec<_> = args.flat_map(of_arg).collect();
+        if all.is_empty() || spec.arguments().any(|arg| arg.name == "subcommand") {
+            all.push(None);
+        }
+        all
     }
 }
 

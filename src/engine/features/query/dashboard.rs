@@ -63,6 +63,8 @@ pub(crate) struct Sieve<'a> {
     reachable: NodeSet,
     /// A job that is looked for by its ID is not read.
     text: &'a [u8],
+    /// Where the text has its first `=`. A text may be too long to look for that at each job.
+    equals: Option<usize>,
     reads: &'a BodyReads,
 }
 
@@ -318,12 +320,13 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     }
 }
 
-fn has_text(store: &Store, job: &Job, text: &[u8], reads: &BodyReads) -> bool {
+fn has_text(store: &Store, job: &Job, sieve: &Sieve<'_>) -> bool {
+    let Sieve { text, equals, reads, .. } = *sieve;
     if text.is_empty() {
         return true;
     }
     let extras = store.jobs.extras(job);
-    if let Some(equals) = text.iter().position(|byte| *byte == b'=') {
+    if let Some(equals) = equals {
         let mut attributes = Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default());
         let (wanted, start) = (&text[..equals], &text[equals + 1..]);
         if attributes.any(|(name, value)| name.eq_ignore_ascii_case(wanted) && value.starts_with(start)) {
@@ -365,6 +368,7 @@ pub(crate) fn sieve<'a>(store: &Store, search: &'a JobSearch<'a>, reads: &'a Bod
         queue: queue.map(|name| store.queues.find(name).unwrap_or(QueueId::NONE)),
         reachable: store.nodes.responsive(),
         text: if JobId::parse(&search.text).is_ok() { b"" } else { &search.text },
+        equals: search.text.iter().position(|byte| *byte == b'='),
         reads,
     }
 }
@@ -377,7 +381,7 @@ pub(crate) fn sift(store: &Store, sieve: &Sieve<'_>, job: &Job) -> Option<Ctime>
     let (state, part) = whereabouts(store, job, sieve.reachable)?;
     let is_found = sieve.states.admits(state, part)
         && sieve.is_kind(dead_letter_source(store.jobs.extras(job)))
-        && has_text(store, job, sieve.text, sieve.reads);
+        && has_text(store, job, sieve);
     is_found.then(|| time_of(job, part, store.rt.now))
 }
 
