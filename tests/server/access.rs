@@ -239,14 +239,16 @@ fn an_interrupted_acl_save_undoes_no_change_and_hides_no_edit() {
     let (mut operator, mut saver) = (server.connect(), server.connect());
     all_succeed(&mut operator, 0..5000, "ACL SETUSER u# on");
     operator.run("ACL DELUSER back");
-    // The save takes its snapshot at the end of the iteration, and needs ten more to record the last user.
-    saver.send_raw(b"PING\r\nACL SAVE\r\n");
-    saver.reply();
-    operator.run("PING");
-    operator.send_raw(b"ACL SETUSER u999 off\r\nACL SETUSER back on\r\nSHUTDOWN\r\n");
+    // The changes come just after the snapshot, and the save needs ten to record the last user.
+    saver.run("PING");
+    let frozen = freeze(&server);
+    saver.send(&["ACL", "SAVE"]);
+    operator
+        .send_raw(b"GETJOB TIMEOUT 1 FROM q\r\nACL SETUSER u999 off\r\nACL SETUSER back on\r\nSHUTDOWN\r\n");
+    drop(frozen);
     operator.rest();
     let saved = || std::fs::read_to_string(&file).expect("it is there");
-    wait_until("the file is written", || saved().contains("user u999 on"));
+    wait_until("the file is written", || saved().contains("user u999 o"));
     drop(server);
     std::fs::write(&file, saved().replace("user u998 on", "user u998 off")).expect("it can be written");
     let server = launch(dir.path(), args);

@@ -14,7 +14,7 @@ const GROUP_UNCONFIRMED: &str =
 const BARRIER_WITHOUT_GROUP: &str =
     "ERR BARRIER waits for the earlier jobs of its group; name the group with GROUP";
 const BARRIER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for BARRIER; upgrade all nodes first";
-const TOO_MANY_BINDINGS: &str = "ERR There is no room for the bindings: those of one topic may take 1 MB, or 16 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND";
+const TOO_MANY_BINDINGS: &str = "ERR The limit for bindings is reached: those of one topic may take 1 MB, or 16 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND";
 const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
 const QUEUE_FULL: &str = "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later";
 const TENANT_OVERHEAD_FULL: &str = "FULL Tenant has no room for more job records, queues or blocked clients (tenant-max-bytes of QCONF), try later";
@@ -42,6 +42,12 @@ const FAN_OUT_TOO_LARGE: &str = "OOM The AOF records for the queues bound to thi
                                  send smaller or fewer jobs, or bind fewer queues";
 const IS_REPLAYING: &str =
     "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
+const OWNER_UNANSWERED: &str =
+    "STALE The node that has the job did not answer; the command may have taken effect";
+const PERMIT_IN_TRANSACTION: &str =
+    "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI";
+const TOO_MANY_HANDSHAKES: &str =
+    "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
@@ -96,20 +102,14 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         }
         Refusal::ForgetMyself => "ERR I tried hard but I can't forget myself...",
         Refusal::TooManyNodes => TOO_MANY_NODES,
-        Refusal::TooManyHandshakes => {
-            "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer"
-        }
+        Refusal::TooManyHandshakes => TOO_MANY_HANDSHAKES,
         Refusal::UnknownNode(id) => return owned(format!("ERR Unknown node {id}")),
         Refusal::ReplyTooLarge => "ERR The reply would exceed maxmemory-clients; ask for less at once",
         Refusal::RecordsTooLarge => RECORDS_TOO_LARGE,
         Refusal::FanOutTooLarge => FAN_OUT_TOO_LARGE,
         Refusal::IsReplaying => IS_REPLAYING,
-        Refusal::OwnerUnanswered => {
-            "STALE The node that has the job did not answer; the command may have taken effect"
-        }
-        Refusal::PermitInTransaction => {
-            "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI"
-        }
+        Refusal::OwnerUnanswered => OWNER_UNANSWERED,
+        Refusal::PermitInTransaction => PERMIT_IN_TRANSACTION,
         Refusal::MemberTooOld => MEMBER_TOO_OLD,
         Refusal::BodyBeingRead => "ERR A spilled body is being read for the filter of a binding, try later",
         Refusal::RetainedUnanswered(nodes) => return retained_unanswered(nodes),

@@ -55,7 +55,7 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         ("client", "REPLY" | "NO-EVICT" | "NO-TOUCH", "argument") => &["ON"],
         ("client", "TRACKING", "argument") => &["OFF"],
         ("acl", "CAT", "argument") => &["read"],
-("acl", "GENPASS", "argument") => &["4096"],
+        ("acl", "GENPASS", "argument") => &["4096"],
         (_, _, "field") => &["retry"],
         (_, _, "filter") => &["x = \"#\"", "(x = 1 OR y = \"#\")", "BODY(x.0) != \"#\""],
         (_, _, "queue STATE state") => &["#;STATE;delayed", "a.q;STATE;waiting;FIND;#"],
