@@ -78,7 +78,7 @@ fn word(name: &'static str, kind: ArgType) -> &'static str {
         ("place", _) => "UTC",
         ("range", _) => "1s..2s",
         ("cursor" | "index", _) => "0",
-        ("ms-timeout" | "copies" | "time" | "token", _) => "1",
+        ("ms-timeout" | "replicas" | "time" | "token", _) => "1",
         (_, ArgType::Integer) => "1000",
         (_, ArgType::Duration) | ("duration", _) => "1h",
         _ if name.bytes().all(|byte| byte.is_ascii_uppercase()) => name,
