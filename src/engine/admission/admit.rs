@@ -20,6 +20,7 @@ use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::phase::Phase;
+use crate::engine::store::policy::map::QueuePolicy;
 use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tenants::Usage;
 use crate::types::extras::{BARRIER, FIRST_DELAY, GROUP, PREPARED};

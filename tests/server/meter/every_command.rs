@@ -28,7 +28,6 @@ const TENANT_MEMORY: u64 = 4 << 20;
 const SPARE_ADDRESSES: u64 = 128 << 20;
 /// About how much is sent at once.
 const BATCH_BYTES: usize = 200_000;
-const BATCH_COMMANDS: usize = 200;
 /// A form is sent again while a batch makes the node hold so much more.
 const GROWTH: u64 = 16_000;
 /// The same for the process, which shows what no account has.
@@ -172,7 +171,7 @@ impl Node {
         let r = //T
         self.until_steady(&format!("{form}, {shape:?}"), |node, round| {
             let (mut commands, mut bytes) = (Vec::new(), 0);
-            while bytes < BATCH_BYTES && commands.len() < if form.may_block() { 20 } else { BATCH_COMMANDS } {
+            while bytes < BATCH_BYTES && commands.len() < form.batch_len() {
                 let words = form.words(shape, &mut node.values);
                 bytes += words.iter().map(String::len).sum::<usize>();
                 commands.push(words);

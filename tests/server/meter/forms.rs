@@ -121,6 +121,9 @@ impl Form {
             .collect();
         // An option may take the place of a required argument.
         all.extend(focus.map(|focus| Form { args: vec![focus.arg], ..all[0].clone() }));
+        if focus.is_none() {
+            all.reverse();
+        }
         all.dedup_by_key(|form| form.args.iter().map(|arg| std::ptr::from_ref(*arg)).collect::<Vec<_>>());
         all
     }
@@ -128,6 +131,15 @@ impl Form {
     /// Whether the command waits for something unless it has a timeout.
     pub fn may_block(&self) -> bool {
         self.args.iter().any(|arg| arg.token == Some("TIMEOUT"))
+    }
+
+    /// How many commands are sent at once. One that blocks takes a millisecond, and the server delays wrong passwords.
+    pub fn batch_len(&self) -> usize {
+        match self.spec.name {
+            "auth" => 1,
+            _ if self.may_block() => 20,
+            _ => 200,
+        }
     }
 
     pub fn without_timeout(&self) -> Form {

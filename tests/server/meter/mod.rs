@@ -268,6 +268,24 @@ fn repair_sends_large_jobs_a_few_at_a_time() {
 }
 
 #[test]
+fn a_drain_sends_large_jobs_a_few_at_a_time() {
+    let (leaving, other) =
+        (Server::start(&["--maxmemory", "16mb", "--appendonly", "yes"]), Server::start(&[]));
+    let (mut client, body) = (leaving.connect(), "x".repeat(1 << 20));
+    for _ in 0..30 {
+        client.send(&["ADDJOB", "q", &body, "0"]);
+        assert_eq!(ids_of(&client.reply()).len(), 1);
+    }
+    client.run(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
+    wait_until("the nodes have met", || info_number(&mut client, "cluster_reachable_nodes") == 1);
+    let before = peak_rss_kib(&leaving);
+    assert_eq!(client.run("CLUSTER LEAVING yes"), Value::ok());
+    wait_until("all jobs have moved", || other.connect().run("QLEN q") == Value::Int(30));
+    let growth = peak_rss_kib(&leaving).saturating_sub(before) >> 10;
+    assert!(growth < 12, "the drain took {growth} MB");
+}
+
+#[test]
 fn bodies_that_filters_read_count_against_the_node() {
     let server = Server::start(&["--maxmemory", "8mb", "--appendonly", "yes"]);
     let (mut client, number) = (server.connect(), "1".repeat(20_000));
