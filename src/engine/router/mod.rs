@@ -345,7 +345,7 @@ impl Engine {
             }
             Request::QPurge { queue, filter } => {
                 let reply = purge::purge(&mut self.store, queue, filter.as_deref(), out);
-                return self.features.purges.reply_when_purged(&mut self.store, client, reply, out);
+                return self.features.purges.reply_when_purged(&mut self.store, client, filter, reply, out);
             }
             _ => unreachable!("the caller has handled the others"),
         };

@@ -28,6 +28,8 @@ const TENANT_MEMORY: u64 = 4 << 20;
 const SPARE_ADDRESSES: u64 = 128 << 20;
 /// About how much is sent at once.
 const BATCH_BYTES: usize = 200_000;
+/// What a word counts beside its text.
+const WORD_BYTES: usize = 24;
 /// A form is sent again while a batch makes the node hold so much more.
 const GROWTH: u64 = 16_000;
 /// The same for the process, which shows what no account has.
@@ -173,7 +175,7 @@ impl Node {
             let (mut commands, mut bytes) = (Vec::new(), 0);
             while bytes < BATCH_BYTES && commands.len() < form.batch_len() {
                 let words = form.words(shape, &mut node.values);
-                bytes += words.iter().map(String::len).sum::<usize>();
+                bytes += words.iter().map(|word| word.len() + WORD_BYTES).sum::<usize>();
                 commands.push(words);
             }
             if round % 2 == 0 { _ = node.over_resp(&commands) } else { node.over_http(&commands) }

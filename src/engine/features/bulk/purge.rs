@@ -8,6 +8,7 @@
 //! pass ends, the queue checks each job before delivering it (`store/queue/purging.rs`). If queued jobs are left to the pass, the
 //! client's reply waits for it.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use crate::engine::api::effect::{Effects, Hold};
@@ -17,7 +18,7 @@ use crate::engine::api::policy::purge::{PURGED_WHERE, PURGED_WHERE_TEXT, was_pur
 use crate::engine::api::reply::Reply;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::blocked::WaitsFor;
-use crate::engine::runtime::handles::QueueId;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::queue::Queue;
@@ -25,6 +26,8 @@ use crate::types::{Filter, JobId};
 
 /// How many jobs one step ends at most, and how many queues it releases.
 const MOST_AT_ONCE: usize = 1024;
+/// How many filters one step applies, about. A queue may have thousands of purges, and an old job meets them all.
+const FILTERS_AT_ONCE: usize = 32 * MOST_AT_ONCE;
 
 /// The passes that end purged jobs. Each has a number; a purge is complete when a pass that began after it has ended.
 #[derive(Debug, Default)]
@@ -38,6 +41,8 @@ pub(crate) struct Purges {
     clients: VecDeque<(u64, ClientId)>,
     /// The client whose QPURGE is carried out in this step.
     requester: Option<ClientId>,
+    /// Its filter, which is the only one that this step has to apply.
+    filter: Option<Box<Filter>>,
     /// How many queued jobs have been looked at since the last round of background work or QPURGE.
     examined: usize,
 }
@@ -52,6 +57,7 @@ impl Purges {
         &mut self,
         store: &mut Store,
         client: ClientId,
+        filter: Option<Box<Filter>>,
         reply: Reply,
         out: &mut Effects,
     ) {
@@ -59,7 +65,7 @@ impl Purges {
             return out.reply(client, reply);
         }
         store.rt.blocked.insert(client, WaitsFor::Nodes);
-        (self.requester, self.examined) = (Some(client), 0);
+        (self.requester, self.filter, self.examined) = (Some(client), filter, 0);
     }
 
     /// The queues that a name stands for were purged, here or elsewhere: ends their jobs.
@@ -78,6 +84,7 @@ impl Purges {
         for queue in if has_backlog { Vec::new() } else { store.queues.matching(name) } {
             has_backlog |= self.purge_queue(store, replicator, queue, out);
         }
+        self.filter = None;
         match self.requester.take() {
             Some(client) if has_backlog => self.clients.push_back((self.needed, client)),
             Some(client) => store.rt.blocked.answer(client, Reply::Ok, out),
@@ -113,13 +120,18 @@ impl Purges {
         out: &mut Effects,
     ) -> bool {
         let Some((_, queue)) = store.queues.slot(name.0 as usize) else { return false };
-        let (until, most) = (queue.policy.last_purge(), MOST_AT_ONCE - self.examined);
+        let filters = if self.filter.is_some() { 1 } else { queue.policy.purges.len().max(1) };
+        let most = (MOST_AT_ONCE - self.examined).min(FILTERS_AT_ONCE / filters);
+        let until = queue.policy.last_purge();
         let mut oldest = queue.oldest_while(&store.jobs, most + 1, |job| was_purged(job.ctime, until));
         let has_backlog = oldest.len() > most;
         oldest.truncate(most);
         self.examined += oldest.len();
         for index in oldest {
-            if store.is_purged(&store.jobs[index]) {
+            let job = &store.jobs[index];
+            if self.filter.as_ref().is_none_or(|filter| filter.admits(store.jobs.extras(job)))
+                && store.is_purged(job)
+            {
                 replicator.end_purged(store, index, out);
             }
         }
@@ -146,8 +158,7 @@ impl Purges {
             (self.scan, self.begun) = (JobScan::START, self.needed);
         }
         if self.scan.is_running() {
-            let slots = store.scan_slots.take();
-            for index in self.scan.next(&store.jobs, slots, MOST_AT_ONCE, |job| store.is_purged(job)) {
+            for index in self.next_purged(store) {
                 // Jobs that wait for their copies together end together.
                 let Some(job) = store.jobs.get(index) else { continue };
                 if store.queues.queue(job.queue).and_then(Queue::purged_next) == Some(index) {
@@ -157,6 +168,20 @@ impl Purges {
             }
         }
         self.release(store, self.begun - u64::from(self.scan.is_running()), out);
+    }
+
+    /// The purged jobs in the next piece of the pass.
+    fn next_purged(&mut self, store: &mut Store) -> Vec<JobIndex> {
+        let (slots, mut found, filters) = (store.scan_slots.take(), Vec::new(), Cell::new(0));
+        self.scan.visit(&store.jobs, slots, |index, job| {
+            let passes = |filter: &Filter| {
+                filters.set(filters.get() + 1);
+                filter.admits(store.jobs.extras(job))
+            };
+            found.extend(store.is_purged_by(job, passes).then_some(index));
+            found.len() < MOST_AT_ONCE && filters.get() < FILTERS_AT_ONCE
+        });
+        found
     }
 
     /// Releases the queues and clients that have waited for passes up to this one.

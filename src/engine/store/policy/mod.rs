@@ -22,7 +22,7 @@ use crate::engine::runtime::event::{Event, Lifecycle};
 use crate::engine::runtime::handles::QueueId;
 use crate::types::extras::MAX_TARGETS;
 use crate::types::policy::RowRef;
-use crate::types::{JobImage, Millis, PolicyRow, UnixMillis};
+use crate::types::{Filter, JobImage, Millis, PolicyRow, UnixMillis};
 use map::{PolicyMap, QueuePolicy, SCHEDULE_FIELDS};
 use users::UserRows;
 
@@ -292,10 +292,16 @@ impl Store {
 
     /// Whether the queue was purged after the job was created, and the job still is to be delivered.
     pub(crate) fn is_purged(&self, job: &Job) -> bool {
+        self.is_purged_by(job, |filter| filter.admits(self.jobs.extras(job)))
+    }
+
+    /// The same for a caller that applies the filters itself.
+    #[inline]
+    pub(crate) fn is_purged_by(&self, job: &Job, passes: impl Fn(&Filter) -> bool) -> bool {
         if job.queue == QueueId::NONE || job.phase == Phase::Ended {
             return false;
         }
-        self.policy(job.queue).has_purged(job.ctime, |filter| filter.admits(self.jobs.extras(job)))
+        self.policy(job.queue).has_purged(job.ctime, passes)
     }
 
     /// The same for a job that comes from another node or from the file. `name` is that of its queue, if it was found.
