@@ -16,6 +16,7 @@ mod latency_text;
 mod metrics;
 mod monitor;
 mod redact;
+mod reserve;
 mod slowlog;
 mod text;
 mod traffic;
@@ -46,4 +47,5 @@ pub use traffic::Traffic;
 pub(crate) mod internal {
     pub(crate) use super::info::{InfoSource, render};
     pub(crate) use super::metrics::{MetricsSource, node_metrics};
+    pub(crate) use super::reserve::ReserveFacts;
 }

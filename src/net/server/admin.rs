@@ -173,7 +173,7 @@ impl Server {
         let Some(all_written) = self.storage.turn_off(&self.engine, &self.config) else { return };
         self.step(Input::Control(Control::Persist(Persistence::Off)));
         self.step(Input::Control(Control::DiskFailing(false)));
-        self.engine.segments_mut().set_disk_space(false, u64::MAX);
+        self.engine.segments_mut().set_disk_space(false, u64::MAX, u64::MAX);
         self.connections.end_holding(all_written);
     }
 
@@ -397,6 +397,7 @@ impl Server {
             loading: self.storage.loading(),
             aof: self.storage.aof_facts(now),
             spill: self.storage.spill_facts(engine, config),
+            reserve: self.storage.reserve_facts(),
         };
         self.telemetry.info_source(owners, engine, config, now)
     }
