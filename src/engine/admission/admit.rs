@@ -9,7 +9,6 @@ use super::origin::Origin;
 use super::targets::Content;
 use super::{room, targets};
 use crate::bus::Features;
-use crate::bus::Features;
 use crate::engine::api::body::JobBody;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};

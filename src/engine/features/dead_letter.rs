@@ -141,7 +141,7 @@ pub(super) fn fan_out_waiting_letter(
     if store.check_room_to_fan_out(&topic, index).is_err() {
         // The letters of a burst try at different times, so that the workers stay busy.
         let pause = Millis(1000 + store.rt.rng.next_u64() % waited.0.clamp(1, MOST_JITTER.0));
-        let waits = waited < LONGEST_WAIT_FOR_ROOM && waited + pause < left;
+        let waits = waited < LONGEST_WAIT_FOR_ROOM && waited.0 + pause.0 < left.0;
         if waits {
             store.set_due(index, Due::In(pause));
             store.announce(index, Counts::NONE);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::ops::Bound;
 use std::sync::OnceLock;
 
 use super::QueuePolicy;
