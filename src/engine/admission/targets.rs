@@ -119,8 +119,15 @@ fn set_targets(job: &mut AddJob<'_>, targets: &[u8], ttls: &[u8], terms: &mut Te
 }
 
 /// A successor needs room for its fan-out. A moved job waits for that at its source. A dead letter cannot, and waits in the topic.
-fn may_fan_out(store: &Store, job: &mut AddJob<'_>, origin: Origin, content: Content) -> Result<bool, Refusal> {
-    let (Origin::Move | Origin::DeadLetter, Content::Source(source)) = (origin, content) else { return Ok(true) };
+fn may_fan_out(
+    store: &Store,
+    job: &mut AddJob<'_>,
+    origin: Origin,
+    content: Content,
+) -> Result<bool, Refusal> {
+    let (Origin::Move | Origin::DeadLetter, Content::Source(source)) = (origin, content) else {
+        return Ok(true);
+    };
     match store.check_room_to_fan_out(job.queue, source) {
         Err(_) if origin == Origin::DeadLetter => {
             job.extras.set(STAYS, FOR_NOW);

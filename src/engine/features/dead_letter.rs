@@ -150,10 +150,12 @@ pub(super) fn fan_out_waiting_letter(
     }
     if !handoff::resume_hand_off(store, index, out) {
         let job = &store.jobs[index];
-        let (id, extras) = (successor_of(&job.id, Derivation::Move), store.jobs.extras(job).for_another_job());
+        let (id, extras) =
+            (successor_of(&job.id, Derivation::Move), store.jobs.extras(job).for_another_job());
         let letter = AddJob { ttl: Some(left), ..admit::derived_job(store, index, &topic, extras) };
         let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(letter) };
-        let letter = admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit");
+        let letter =
+            admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit");
         replicator.hand_off(store, index, letter, EndReason::Moved, out);
     }
     true

@@ -147,7 +147,10 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
     if is_paused && phase.precedes_queueing() {
         return store.suspend(index, cause);
     }
-    if is_topic && phase == Phase::Delayed && dead_letter::fan_out_waiting_letter(store, replicator, index, out) {
+    if is_topic
+        && phase == Phase::Delayed
+        && dead_letter::fan_out_waiting_letter(store, replicator, index, out)
+    {
         return;
     }
     if is_topic

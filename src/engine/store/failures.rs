@@ -102,7 +102,9 @@ impl Store {
     pub(crate) fn has_room_for_note(&self, index: JobIndex, tag: Tag, text: &[u8]) -> bool {
         let more = text.len().saturating_sub(self.jobs.extras_at(index).get(tag).map_or(0, <[u8]>::len));
         let policy = || self.policy_by_name(None, self.queue_name_of(&self.jobs[index]).unwrap_or_default());
-        more == 0 || self.has_disk_space_for(more) && self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
+        more == 0
+            || self.has_disk_space_for(more)
+                && self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
     }
 
     /// Takes over what the owner has recorded.

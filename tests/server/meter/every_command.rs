@@ -169,8 +169,6 @@ impl Node {
 
     /// Sends batches by both protocols in turn.
     fn flood(&mut self, form: &Form, shape: Shape) -> u64 {
-        let started = std::time::Instant::now(); //T
-        let r = //T
         self.until_steady(&format!("{form}, {shape:?}"), |node, round| {
             let (mut commands, mut bytes) = (Vec::new(), 0);
             while bytes < BATCH_BYTES && commands.len() < form.batch_len() {
@@ -180,13 +178,6 @@ impl Node {
             }
             if round % 2 == 0 { _ = node.over_resp(&commands) } else { node.over_http(&commands) }
         })
-        ;
-        println!(
-            "T {} {r} {} {form} {shape:?}",
-            started.elapsed().as_millis(),
-            status_bytes(&self.http, "VmHWM") >> 20
-        );
-        r //T
     }
 
     /// Leaves a command blocked on many connections.
@@ -317,8 +308,6 @@ fn try_commands(part: usize) {
     for spec in COMMANDS.iter().skip(part).step_by(4) {
         forms.extend(node.forms(spec, &mut invalid));
     }
-    invalid.retain(|form| !ALWAYS_REFUSED.contains(&form.as_str()));
-    assert!(invalid.is_empty(), "these need valid values in forms.rs: {invalid:#?}");
     for form in forms {
         let mut has_changed = true;
         for shape in form.shapes() {
@@ -331,6 +320,8 @@ fn try_commands(part: usize) {
             has_changed = node.flood(&form, shape) >= GROWTH;
         }
     }
+    invalid.retain(|form| !ALWAYS_REFUSED.contains(&form.as_str()));
+    assert!(invalid.is_empty(), "these need valid values in forms.rs: {invalid:#?}");
 }
 
 #[test]

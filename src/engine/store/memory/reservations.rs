@@ -109,11 +109,13 @@ impl Store {
             return Ok(());
         }
         let (job, extras) = (&self.jobs[source], self.jobs.extras_at(source));
-        let (body, record) = (job.body.bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
+        let (body, record) =
+            (job.body.bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
         if !self.has_disk_space_for(2 * copies * (record + body)) {
             return Err(Refusal::DiskLow);
         }
-        let records = Cost::records(copies * (record + if body < SHARED_FROM { block_bytes(body) } else { 0 }));
+        let records =
+            Cost::records(copies * (record + if body < SHARED_FROM { block_bytes(body) } else { 0 }));
         // A tenant pays for each bound job's body and attributes, but only once that job exists.
         let cost = Cost { jobs: 1, payload: 1, ..records };
         self.check_room(Purpose::Note, &self.policy_by_name(self.queues.find(topic), topic), cost)
