@@ -6,7 +6,7 @@
 //! 2. from a moment that the loop chooses, records go to log N;
 //! 3. the loop walks over all that it knows, in slices, and gives the records here ([`Rewriter::write`]). What
 //!    changes meanwhile is in log N too, and reading it on top of a later state ends in the right one;
-//! 4. base N gets its `End`, is synced, and gets its name ([`Rewriter::finish`]); the name is made durable;
+//! 4. once log N is durable up to the end of the walk, base N gets its `End`, is synced, and gets its name ([`Rewriter::finish`]); the name is made durable;
 //! 5. files with a lower number are removed.
 //!
 //! Until the rename in 4 is durable, the old base and all logs are the truth, and they are all there. While a

@@ -19,6 +19,11 @@ fn tenant_with_topic(topic: &str) -> Net {
     net
 }
 
+fn add_jobs(net: &mut Net, options: &str) -> String {
+    let add = |number| net.add_job(0, &format!("ADDJOB a.q {number} 1000 {options}"));
+    (0..JOBS).map(add).collect::<Vec<_>>().join(" ")
+}
+
 fn bound_jobs(net: &mut Net) -> usize {
     (0..BOUND).map(|number| net.waiting(&format!("a.s{number}")).len()).sum()
 }
@@ -29,11 +34,9 @@ fn a_tenant_s_successors_fan_out_as_its_workers_make_room() {
         let mut net = tenant_with_topic(topic);
         net.must(0, "QCONF SET a.q dead-expired yes");
         let ttl = if cause == "TTL" { 2 } else { 86_400 };
-        for number in 0..JOBS {
-            let job = net.add_job(0, &format!("ADDJOB a.q {number} 1000 TTL {ttl}"));
-            if cause == "NACK" {
-                net.must(0, &format!("NACK {job} DEAD"));
-            }
+        let jobs = add_jobs(&mut net, &format!("TTL {ttl}"));
+        if cause == "NACK" {
+            net.must(0, &format!("NACK {jobs} DEAD"));
         }
         if cause == "MOVE" {
             net.must(0, "MOVE a.q a.t RATE 10");
@@ -57,10 +60,8 @@ fn a_tenant_s_successors_fan_out_as_its_workers_make_room() {
 #[test]
 fn a_dead_letter_that_finds_no_room_is_queued_in_its_topic() {
     let mut net = tenant_with_topic("a.q.dead");
-    for number in 0..JOBS {
-        let job = net.add_job(0, &format!("ADDJOB a.q {number} 1000"));
-        net.must(0, &format!("NACK {job} DEAD"));
-    }
+    let jobs = add_jobs(&mut net, "TTL 86400");
+    net.must(0, &format!("NACK {jobs} DEAD"));
     net.skip_seconds(620);
     net.run(Millis(12_000));
     let staying = net.waiting("a.q.dead").len();

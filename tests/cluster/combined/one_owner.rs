@@ -174,6 +174,11 @@ fn a_node_that_has_stalled_learns_what_has_ended_before_it_serves_clients() {
     let job = net.fetch(1, "FROM q");
     net.must(1, &format!("ACKJOB {}", job.id));
     net.thaw(0);
+    // It finds the links closed that the others have given up.
+    for other in [1, 2] {
+        net.cut_link(0, other);
+    }
+    net.heal();
     net.control(0, Control::Stalled(Millis(60_000)));
     assert!(net.nodes[0].engine.is_starting());
     net.run_until(Millis(900), |net| !net.nodes[0].engine.is_starting()).expect("it catches up");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{OpenFile, origin};
 use crate::admin::AofFacts;
-use crate::aof::{BaseFrames, Failure, HEADER_LEN, LogFile, SyncPolicy};
+use crate::aof::{BaseFrames, Failure, HEADER_LEN, LogFile, Seq, SyncPolicy};
 use crate::config::Configuration;
 use crate::disk::Event;
 use crate::engine::Walk;
@@ -69,6 +69,8 @@ pub(crate) struct Rewrite {
     live_before: u64,
     /// Nothing before the log is there to be switched to, and nothing when the walk is over.
     walk: Option<(Walk, BaseFrames)>,
+    /// The end of the log when the walk was over, until the log is durable up to there.
+    awaits_log: Option<Seq>,
     bytes: Vec<u8>,
     /// How much of the base the helper has got.
     handed_over: u64,
@@ -235,6 +237,7 @@ impl OpenFile {
             size_before: size,
             live_before: live,
             walk: reuses_log.then(|| (Walk::Start, BaseFrames::new(base.salt).sharing_bodies(shares_bodies))),
+            awaits_log: None,
             bytes: Vec::new(),
             handed_over: 0,
             next_slice: Instant::now(),
@@ -266,6 +269,21 @@ impl OpenFile {
         self.allows_references = running.allows_references;
         running.walk =
             Some((Walk::Start, BaseFrames::new(running.base_salt).sharing_bodies(running.shares_bodies)));
+    }
+
+    /// The walk misses a job that was replaced meanwhile, and may miss its successor. Only the log has that one, so it must be
+    /// durable before the base replaces the old files. A log that fails is replaced by the base as it is.
+    fn finish_base_behind_log(&mut self) {
+        let Some(running) = &mut self.rewrites.running else { return };
+        let Some(end) = running.awaits_log else { return };
+        self.disk.await_progress();
+        if self.failure.is_some() || self.disk.durable() >= end {
+            running.awaits_log = None;
+            self.disk.finish_rewrite();
+        } else if self.sync_asked < end {
+            self.sync_asked = end;
+            self.sync_wanted = self.sync_wanted.max(end);
+        }
     }
 
     fn finished(&mut self, size: u64, live: u64, now: UnixMillis) {
@@ -349,6 +367,7 @@ impl Storage {
     /// Goes on with the walk for a while, if it is its turn.
     pub(in crate::net) fn continue_rewrite(&mut self, engine: &Engine) {
         let Some(file) = &mut self.aof.file else { return };
+        file.finish_base_behind_log();
         let Some(running) = &mut file.rewrites.running else { return };
         let begin = Instant::now();
         if running.walk.is_none() || begin < running.next_slice || file.disk.base_backlog() > MAX_BACKLOG {
@@ -368,7 +387,8 @@ impl Storage {
             frames.end(&mut running.bytes);
             running.handed_over += running.bytes.len() as u64;
             file.disk.write_base(std::mem::take(&mut running.bytes));
-            file.disk.finish_rewrite();
+            running.awaits_log = Some(file.journal.seq());
+            file.finish_base_behind_log();
         } else {
             running.walk = Some((walk, frames));
         }
