@@ -26,7 +26,7 @@ use crate::types::extras::{
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
-use crate::types::{Derivation, EndReason, Millis, NodeIndex, NodeSet, Span32};
+use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32};
 
 /// How long after an expiry a holder waits for the responsible one to queue the dead letter.
 const TAKEOVER: Millis = Millis(2000);
@@ -153,9 +153,7 @@ pub(super) fn fan_out_waiting_letter(
         let (id, extras) =
             (successor_of(&job.id, Derivation::Move), store.jobs.extras(job).for_another_job());
         let letter = AddJob { ttl: Some(left), ..admit::derived_job(store, index, &topic, extras) };
-        let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(letter) };
-        let letter =
-            admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit");
+        let letter = admit_successor(store, replicator, index, id, letter);
         replicator.hand_off(store, index, letter, EndReason::Moved, out);
     }
     true
@@ -218,6 +216,16 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     tracing::debug!(job = %job.id, letter = %id, reason = why.word(), "a job became a dead letter");
     let letter =
         AddJob { ttl: Some(policy.dead_ttl.millis()), ..admit::derived_job(store, index, &to, extras) };
+    admit_successor(store, replicator, index, id, letter)
+}
+
+fn admit_successor(
+    store: &mut Store,
+    replicator: &Replicator,
+    index: JobIndex,
+    id: JobId,
+    letter: AddJob<'_>,
+) -> Draft {
     let spec = Spec { id: Some(id), source: Some(index), ..Spec::of(letter) };
     admit::admit(store, replicator, spec, Origin::DeadLetter).expect("dead letters obey no limit")
 }
