@@ -193,6 +193,11 @@ impl User {
         if may { Ok(()) } else { Err(Denied::Queue(queue.to_vec())) }
     }
 
+    /// The patterns of its queues.
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = &[u8]> {
+        self.queues.iter().map(|rule| rule.pattern.as_slice())
+    }
+
     /// What the engine checks the user's background work against.
     pub(crate) fn restriction(&self) -> Restriction {
         let writable = self.queues.iter().filter(|rule| rule.gives(Right::Write));

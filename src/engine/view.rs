@@ -245,6 +245,10 @@ pub struct ScheduleTotals {
 pub(crate) struct PolicyView<'a>(&'a Store);
 
 impl PolicyView<'_> {
+    pub(crate) fn has_tenant(&self, name: &[u8]) -> bool {
+        !self.0.queues.policies.told(name).tenants.is_empty()
+    }
+
     /// Whether a user of some queues stays within its share of the policy map with this request. `is_own` tells its names.
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
         qconf::stored_by(self.0, request).is_none_or(|stored| {

@@ -6,7 +6,6 @@ pub(crate) mod scans;
 pub(crate) mod states;
 pub(crate) mod topics;
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::{NonZeroU16, NonZeroU64};
 
@@ -15,7 +14,7 @@ use super::schedule::CronRequest;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
-pub use restriction::Restriction;
+pub use restriction::{Restriction, Sight};
 pub use scans::{JScan, JScanReply, QScan, ScanBudget};
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{Binder, GetByPattern, ReadKept, ReplayJobs, TopicRequest};
@@ -37,8 +36,8 @@ pub enum Request<'a> {
     GetJob(GetJob<'a>),
     /// GETJOB … FROM PATTERN.
     GetByPattern(Box<GetByPattern<'a>>),
-    /// WAITJOB, and those of its jobs that the client may not see. They are treated as if no node knew them.
-    WaitJob(WaitJob<'a>, BTreeSet<JobId>),
+    /// WAITJOB, and what its client may see.
+    WaitJob(WaitJob<'a>, Sight),
     /// ACKJOB, NACK or WORKING with TOKEN, the text of WORKING's PROGRESS, and whether a NACK counts.
     Fenced(Box<Fenced<'a>>, Option<Box<[u8]>>, Attempt),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.

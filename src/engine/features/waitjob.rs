@@ -10,7 +10,7 @@ use std::ops::Bound;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{JobEnd, Refusal, Reply};
-use crate::engine::api::request::WaitJob;
+use crate::engine::api::request::{Sight, WaitJob};
 use crate::engine::replication::outcome;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::store::Store;
@@ -125,10 +125,10 @@ impl EndWaits {
         store: &mut Store,
         client: ClientId,
         request: &WaitJob<'_>,
-        hidden: &BTreeSet<JobId>,
+        Sight { hidden, payer }: &Sight,
         out: &mut Effects,
     ) {
-        let reservation = match store.reserve(claim_for(store, request)) {
+        let reservation = match store.reserve(claim_for(store, request, payer.as_deref())) {
             Ok(reservation) => reservation,
             Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
         };
@@ -332,11 +332,11 @@ impl EndWaits {
     }
 }
 
-/// Each job is charged to the tenants of its queue. One that is unknown here goes with the nearest known job.
-fn claim_for(store: &Store, request: &WaitJob<'_>) -> Claim {
+/// Each job is charged to the tenants of its queue. One that is unknown here goes to `payer`, or with the nearest known job.
+fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Claim {
     let (mut claim, mut last, mut jobs) = (Claim::default(), None, 0);
     for id in request.ids.iter().filter_map(|text| JobId::parse(text).ok()) {
-        let queue = store.queue_of(&id).or(last);
+        let queue = store.queue_of(&id).or(payer).or(last);
         if last.is_some() && queue != last {
             claim.add(store, last, Cost::wait(std::mem::take(&mut jobs) * JOB_BYTES));
         }

@@ -239,8 +239,8 @@ impl Engine {
                 return features.add(store, replicator, searches, client, request, out);
             }
             Request::Key(request) => return self.searches.ask_about_key(&mut self.store, client, &request),
-            Request::WaitJob(request, hidden) => {
-                return self.features.end_waits.wait_job(&mut self.store, client, &request, &hidden, out);
+            Request::WaitJob(request, sight) => {
+                return self.features.end_waits.wait_job(&mut self.store, client, &request, &sight, out);
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.store, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.store, ids, out),

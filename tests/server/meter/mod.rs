@@ -146,6 +146,8 @@ fn blocked_requests_count_against_their_tenant_until_they_end() {
     drop(blocked);
     wait_blocked(&mut node.operator, 0);
     assert!(matches!(node.tenant.run(&wait(4000)), Value::Array(_)));
+    let unknown = wait(20_000).replace(&id, "D-abcdef01-000000000000000000000000-05a1");
+    assert!(matches!(node.tenant.run(&unknown), Value::Error(text) if text.starts_with(b"FULL")));
 }
 
 #[test]

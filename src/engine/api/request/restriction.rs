@@ -1,6 +1,8 @@
 //! What the engine must know of a user with limited queues, for work that goes on after the request was checked.
 
-use crate::types::glob;
+use std::collections::BTreeSet;
+
+use crate::types::{JobId, glob};
 
 /// The user that starts a MOVE, a REPLAY or a bulk operation, and its permissions at that time.
 #[derive(Clone, Debug)]
@@ -14,4 +16,13 @@ impl Restriction {
     pub(crate) fn may_write(&self, queue: &[u8]) -> bool {
         self.writable.iter().any(|pattern| glob::matches(pattern, queue))
     }
+}
+
+/// What the engine must know of a user with limited queues that waits for jobs.
+#[derive(Debug, Default)]
+pub struct Sight {
+    /// The jobs that it may not see. They are treated as if no node knew them.
+    pub(crate) hidden: BTreeSet<JobId>,
+    /// A name within its tenant, which pays for the jobs whose queue is unknown.
+    pub(crate) payer: Option<Box<[u8]>>,
 }
