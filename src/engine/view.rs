@@ -16,11 +16,12 @@ use crate::engine::runtime::handles::QueueId;
 use crate::engine::segments::{Segments, SegmentsMut};
 use crate::engine::store::Store;
 use crate::engine::store::journal::Walk;
-use crate::engine::store::memory::meter::Purpose;
+use crate::engine::store::memory::meter::{Cost, Purpose};
 use crate::engine::store::memory::{MemoryLevel, MemoryUse};
+use crate::engine::store::policy::map::PolicyMap;
 use crate::engine::store::queue::Queue;
 use crate::engine::stored::Stored;
-use crate::types::{Ended, JobId, NodeId};
+use crate::types::{Ended, Filter, JobId, NodeId};
 
 impl Engine {
     /// Shows the queues in `slots` slots from `from` on. Returns where to go on; `None` means that this was the end. A
@@ -247,12 +248,24 @@ pub(crate) struct PolicyView<'a>(&'a Store);
 impl PolicyView<'_> {
     /// Whether a user of some queues stays within its share of the policy map with this request. `is_own` tells its names.
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
+        if let Request::QPurge { queue, filter: Some(filter) } = request
+            && !self.has_room_for_purge(queue, filter)
+        {
+            return false;
+        }
         qconf::stored_by(self.0, request).is_none_or(|stored| {
             let (store, policies) = (self.0, &self.0.queues.policies);
             let fits = |tenant: &[u8]| store.check_tenant(tenant, Purpose::Settings, stored.cost()).is_ok();
             policies.has_share_for(stored.bytes, is_own)
                 && policies.told(stored.name).tenants.iter().all(|name| fits(name))
         })
+    }
+
+    /// Each filter of a purge stays, so it must fit its tenants. A purge without a filter replaces them, and needs no room.
+    fn has_room_for_purge(&self, queue: &[u8], filter: &Filter) -> bool {
+        let cost = Cost::settings(PolicyMap::heap_bytes_for(queue.len() + filter.text().len()));
+        let fits = |tenant: &[u8]| self.0.check_tenant(tenant, Purpose::Note, cost).is_ok();
+        self.0.queues.policies.told(queue).tenants.iter().all(|name| fits(name))
     }
 
     /// Whether a new binding would let `idle-delete` remove the queue with its jobs.
