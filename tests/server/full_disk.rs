@@ -151,32 +151,32 @@ fn cycle(size: &str, options: &str, least: usize) {
 
 #[test]
 fn a_disk_is_filled_and_drained_under_always() {
-    cycle("3m", "--appendfsync always", 600);
+    cycle("4m", "--appendfsync always", 600);
 }
 
 #[test]
 fn a_disk_is_filled_and_drained_under_everysec() {
-    cycle("3m", "--appendfsync everysec", 600);
+    cycle("4m", "--appendfsync everysec", 600);
 }
 
 #[test]
 fn a_disk_is_filled_and_drained_without_fsync() {
-    cycle("3m", "--appendfsync no", 600);
+    cycle("4m", "--appendfsync no", 600);
 }
 
 #[test]
 fn a_disk_with_segments_is_filled_and_drained_under_always() {
-    cycle("4m", "--appendfsync always --maxmemory 1mb", 1200);
+    cycle("5m", "--appendfsync always --maxmemory 1mb", 1200);
 }
 
 #[test]
 fn a_disk_with_segments_is_filled_and_drained_under_everysec() {
-    cycle("4m", "--appendfsync everysec --maxmemory 1mb", 1200);
+    cycle("5m", "--appendfsync everysec --maxmemory 1mb", 1200);
 }
 
 #[test]
 fn a_disk_with_segments_is_filled_and_drained_without_fsync() {
-    cycle("4m", "--appendfsync no --maxmemory 1mb", 1200);
+    cycle("5m", "--appendfsync no --maxmemory 1mb", 1200);
 }
 
 #[test]

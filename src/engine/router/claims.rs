@@ -40,12 +40,7 @@ fn check(store: &mut Store, request: &Request<'_>) -> Result<(), Refusal> {
         | Request::Pause { .. }
         | Request::PauseFor { .. }
         | Request::Topic(..)
-        | Request::Cron(_) => qconf::stored_by(store, request).map_or(Ok(()), |stored| {
-            let is_map_full = !store.queues.policies.has_room_for(stored.bytes);
-            store
-                .check_node(Purpose::Settings, stored.cost())
-                .map_err(|refusal| if is_map_full { Refusal::PoliciesFull } else { refusal })
-        }),
+        | Request::Cron(_) => qconf::check_memory(store, request),
         // These reserve when they block.
         Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
         // A reason or a report is dropped if it has no room.

@@ -7,20 +7,22 @@ use disque::types::Millis;
 use super::support::{cluster, each};
 use crate::net::Net;
 
-const JOBS: usize = 12;
-const BOUND: usize = 10;
-/// Twice the quota, and a fan-out or two that begin within it.
-const MOST_JOBS: usize = 2 * 20 + 2 * BOUND;
+const JOBS: usize = 24;
+const BOUND: usize = 40;
+const ATTRIBUTE_BYTES: usize = 4000;
+/// What fits into twice the quota, and a fan-out that begins within it.
+const MOST_JOBS: usize = (2 << 20) / ATTRIBUTE_BYTES + BOUND;
 
 fn tenant_with_topic(topic: &str) -> Net {
     let mut net = cluster(3);
-    net.must(0, "QCONF SET a.* tenant-max-jobs 20 tenant-max-bytes 2kb");
+    net.must(0, "QCONF SET a.* tenant-max-bytes 1mb");
     (0..BOUND).for_each(|number| _ = net.must(0, &format!("QBIND {topic} a.s{number}")));
     net
 }
 
 fn add_jobs(net: &mut Net, options: &str) -> String {
-    let add = |number| net.add_job(0, &format!("ADDJOB a.q {number} 1000 {options}"));
+    let value = "v".repeat(ATTRIBUTE_BYTES);
+    let add = |number| net.add_job(0, &format!("ADDJOB a.q {number} 1000 {options} ATTR name {value}"));
     (0..JOBS).map(add).collect::<Vec<_>>().join(" ")
 }
 
@@ -44,14 +46,13 @@ fn a_tenant_s_successors_fan_out_as_its_workers_make_room() {
         net.run(Millis(10_000));
         assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
         let mut done = BTreeSet::new();
-        for _ in 0..60 {
+        for _ in 0..10 {
             for queue in (0..BOUND).map(|number| format!("a.s{number}")) {
-                for job in net.waiting(&queue) {
-                    net.must(0, &format!("ACKJOB {}", job.id));
-                    assert!(done.insert((queue.clone(), job.body)));
-                }
+                let jobs = net.waiting(&queue);
+                net.must(0, &jobs.iter().fold("ACKJOB".to_owned(), |line, job| format!("{line} {}", job.id)));
+                jobs.into_iter().for_each(|job| assert!(done.insert((queue.clone(), job.body))));
             }
-            net.run(Millis(1000));
+            net.run(Millis(4000));
         }
         assert_eq!(done.len(), JOBS * BOUND);
     });
@@ -72,8 +73,8 @@ fn a_dead_letter_that_finds_no_room_is_queued_in_its_topic() {
 #[test]
 fn a_status_check_waits_for_room_and_its_job_stays() {
     let mut net = tenant_with_topic("a.q.check");
-    let jobs: Vec<_> = (0..JOBS).map(|_| net.add_job(0, "ADDJOB a.q x 1000 PREPARED 2s")).collect();
+    let jobs = add_jobs(&mut net, "PREPARED 2s");
     net.run(Millis(3500));
     assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
-    jobs.iter().for_each(|job| assert_eq!(net.must(0, &format!("ENQUEUE {job}")), ":1"));
+    assert_eq!(net.must(0, &format!("ENQUEUE {jobs}")), format!(":{JOBS}"));
 }

@@ -13,7 +13,7 @@ use crate::engine::api::request::{PauseState, QConf, Request};
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::features::topics;
 use crate::engine::store::Store;
-use crate::engine::store::memory::meter::Cost;
+use crate::engine::store::memory::meter::{Cost, Purpose};
 use crate::engine::store::policy::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
 use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
@@ -180,10 +180,31 @@ fn end_of_timed_pauses(store: &Store, name: &[u8]) -> Vec<FieldValue> {
 /// Whether these values may be set. A queue can always be resumed. A full map still takes pauses, and changes of existing values.
 fn has_room(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
     let (policies, bytes) = (&store.queues.policies, growth(store, name, values));
-    let is_urgent = values.iter().all(|(field, _)| {
-        *field == PolicyField::Pause || policies.value(name, field.name().as_bytes()).is_some()
-    });
-    resumes(values) || policies.has_room_for(bytes) || (is_urgent && policies.has_urgent_room_for(bytes))
+    resumes(values)
+        || policies.has_room_for(bytes)
+        || (are_urgent(store, name, values) && policies.has_urgent_room_for(bytes))
+}
+
+fn are_urgent(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> bool {
+    values.iter().all(|(field, _)| {
+        *field == PolicyField::Pause || store.queues.policies.value(name, field.name().as_bytes()).is_some()
+    })
+}
+
+/// Whether the node has memory for what a request stores. Operators relieve a full node by pauses and by changing values, so
+/// small ones of those need none.
+pub(crate) fn check_memory(store: &Store, request: &Request<'_>) -> Result<(), Refusal> {
+    const SMALL: usize = 1024;
+    let Some(stored) = stored_by(store, request) else { return Ok(()) };
+    let is_urgent = match request {
+        Request::QConf(QConf::Set { queue, values }) => are_urgent(store, queue, values),
+        _ => matches!(request, Request::Pause { .. } | Request::PauseFor { .. }),
+    };
+    match store.check_node(Purpose::Settings, stored.cost()) {
+        Err(_) if is_urgent && stored.bytes <= SMALL => Ok(()),
+        Err(_) if !store.queues.policies.has_room_for(stored.bytes) => Err(Refusal::PoliciesFull),
+        room => room,
+    }
 }
 
 fn resumes(values: &[(PolicyField, Box<[u8]>)]) -> bool {
