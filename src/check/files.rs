@@ -153,7 +153,9 @@ pub(super) fn create_dir_durably(dir: &Path, mode: u32) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
     // The directory itself may have been made a moment ago, by a script.
     let new = dir.ancestors().take_while(|dir| !dir.exists()).count().max(1);
-    DirBuilder::new().recursive(true).mode(mode).create(&dir)?;
+    let with_path =
+        |error: io::Error| io::Error::new(error.kind(), format!("cannot create {}: {error}", dir.display()));
+    DirBuilder::new().recursive(true).mode(mode).create(&dir).map_err(with_path)?;
     for parent in dir.ancestors().skip(1).take(new) {
         match File::open(parent).and_then(|parent| parent.sync_all()) {
             // A parent that this user cannot read, or that is on a read-only file system, has no new entry of ours.

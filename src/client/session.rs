@@ -305,6 +305,12 @@ impl Session {
             Reply::Error(text) if text.starts_with(b"WRONGPASS") => {
                 return Err(ConnectError::Denied(String::from_utf8_lossy(&text).into_owned()));
             }
+            // The server has closed the connection behind this.
+            Reply::Error(text)
+                if text.starts_with(b"DENIED") || text == b"ERR max number of clients reached" =>
+            {
+                return Err(self.unreachable(String::from_utf8_lossy(&text).into_owned()));
+            }
             // Whether it speaks RESP3 will be seen when the user has authenticated.
             Reply::Error(text) if text.starts_with(b"NOAUTH") => return Ok(false),
             Reply::Error(text) => String::from_utf8_lossy(&text).into_owned(),

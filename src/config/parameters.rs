@@ -119,13 +119,13 @@ parameters! {
         /// opens its own links with TLS.
         TlsCluster = "tls-cluster", tls_cluster: TlsCluster = TlsCluster::No, AtRunTime;
 
-        /// Serve HTTPS on http-port. With tls-auth-clients yes, only /health works without a certificate.
+        /// Serve HTTPS on http-port. With tls-auth-clients yes, only /health/* works without a certificate.
         TlsHttp = "tls-http", tls_http: bool = false, AtRunTime;
     }
 
     "HTTP" {
         /// The HTTP port for /metrics, /health/live and /health/ready; 0 disables it.
-        /// With requirepass or users, every path except /health needs basic authentication or a bearer token.
+        /// With requirepass or users, every path except /health/* needs basic authentication or a bearer token.
         HttpPort = "http-port", http_port: u16 = 0, AtStart;
 
         /// Up to 16 addresses for http-port, separated by spaces; "" means all.

@@ -91,6 +91,7 @@ impl Engine {
                 self.delivery_message(sender, message, out);
             }
         }
+        self.delivery.release_lines(&mut self.store);
         self.deliver_events(out);
         self.plan_work();
     }

@@ -494,6 +494,10 @@ impl Delivery {
 
     pub(crate) fn serve_line(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
         while let Some(queue) = store.queues.queue(name).filter(|queue| queue.line.has_listeners()) {
+            if store.rt.is_joining {
+                self.held_lines.insert(name);
+                return;
+            }
             let is_watched = queue.line.is_watched();
             if !queue.has_next() || queue.has_groups() {
                 self.clear_the_way(store, name, out);

@@ -73,6 +73,13 @@ impl Delivery {
         self.routing.totals
     }
 
+    /// Serves the workers that the start barrier has held back, if it is open.
+    pub(crate) fn release_lines(&mut self, store: &mut Store) {
+        if !store.rt.is_joining {
+            std::mem::take(&mut self.held_lines).into_iter().for_each(|name| store.ready.push(name));
+        }
+    }
+
     /// Compares the lines of all queues with the clients that wait.
     pub(crate) fn audit_waiters(&self, store: &Store) -> Result<(), String> {
         for slot in 0..store.queues.slots() {
@@ -81,7 +88,7 @@ impl Delivery {
             if queue.line.len() != waiting {
                 return Err(format!("queue {slot} counts {} waiters, {waiting} wait", queue.line.len()));
             }
-            if queue.has_next() && waiting > 0 && !queue.is_purging() {
+            if queue.has_next() && waiting > 0 && !queue.is_purging() && !store.rt.is_joining {
                 return Err(format!("queue {slot} has jobs and waiting clients at rest"));
             }
         }

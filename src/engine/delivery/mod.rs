@@ -27,6 +27,8 @@ pub(crate) struct Delivery {
     grouping: Grouping,
     /// The slot at which the limited queues are reviewed next, after links or members have changed.
     limits_review: Option<usize>,
+    /// Queues whose workers were blocked before the start barrier closed, and are served when it opens.
+    held_lines: BTreeSet<QueueId>,
     /// Queues of the GETJOB at hand; kept for its capacity.
     visited: Vec<QueueId>,
 }

@@ -9,6 +9,7 @@ use super::{replacing, retry, worker};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
+use crate::engine::admission::unique::resolve::UNVERIFIED_TOKEN;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};
@@ -194,6 +195,8 @@ impl Forwards {
                 // A request that keeps its token succeeds only as the repetition of one that has succeeded.
                 if reply.is_some() {
                     then.job_mut().extras.remove(TOKEN);
+                } else if worker.was_silent && store.jobs.find(&worker.id).is_none() {
+                    then.job_mut().extras.set(TOKEN, &UNVERIFIED_TOKEN.to_le_bytes());
                 }
                 self.verified.push((store.rt.blocked.remove(client).map(|_| client), *then));
             }

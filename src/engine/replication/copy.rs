@@ -185,8 +185,7 @@ impl Replicator {
             return self.replicated(store, index, out);
         }
         if is_late && let Then::HasKey(key) = waiting.then {
-            // Others may have been told of it. Whoever asks again gets it.
-            store.emit(Event::KeyedJobRefused { key, why: Refusal::NotReplicated });
+            store.emit(Event::KeyedJobLate { key, job: store.jobs[index].id });
             return self.replicated(store, index, out);
         }
         if is_late {

@@ -116,6 +116,9 @@ impl Engine {
                 self.searches.key_has_job(&mut self.store, &mut self.replicator, key, job, out)
             }
             Event::KeyedJobRefused { key, why } => self.searches.key_refused(&mut self.store, key, why, out),
+            Event::KeyedJobLate { key, job } => {
+                self.searches.key_has_late_job(&mut self.store, &mut self.replicator, key, job, out)
+            }
             Event::UniqueJobSettled { origin, result } => {
                 let Engine { store, replicator, searches, features, .. } = self;
                 features.unique_job_settled(store, replicator, searches, (origin, result), out)

@@ -40,6 +40,8 @@ pub(crate) enum Event {
     KeyedJobCreated { key: KeyMark, job: JobId },
     /// The job for a key cannot be created.
     KeyedJobRefused { key: KeyMark, why: Refusal },
+    /// The job for a key has too few replicas in time. It stays, since others may have been told of it.
+    KeyedJobLate { key: KeyMark, job: JobId },
     /// The nodes were asked about the key of a prepared job that a client commits. `holder` has the key, and keeps it.
     KeyClaimed { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
     /// The job with a key is to be replaced: its owner is to suspend it.

@@ -312,6 +312,25 @@ impl Searches {
         }
     }
 
+    /// A client is refused, and gets the job when it asks again. A schedule would add a second one if that had ended by then.
+    pub(crate) fn key_has_late_job(
+        &mut self,
+        store: &mut Store,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        job: JobId,
+        out: &mut Effects,
+    ) {
+        match self.by_key.get(&key).and_then(|search| search.askers.front()).map(|asker| &asker.wish) {
+            Some(Wish::Add(addition))
+                if matches!(addition.unique.once_added, Some(OnceAdded::ScheduleRan { .. })) =>
+            {
+                self.key_has_job(store, replicator, key, job, out)
+            }
+            _ => self.key_refused(store, key, Refusal::NotReplicated, out),
+        }
+    }
+
     /// The first who waits for a key gets no job.
     pub(super) fn refuse_front(&mut self, store: &mut Store, key: KeyMark, why: Refusal, out: &mut Effects) {
         let (client, wish) = self.give_up_front(store, key);
@@ -370,6 +389,9 @@ fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
     if unique.with_state { Reply::JobWithKey { id, is_new } } else { Reply::JobId(id) }
 }
 
+/// Stands for the token of a THEN whose job no node that has answered knows.
+pub(crate) const UNVERIFIED_TOKEN: u64 = u64::MAX;
+
 /// Whether THEN may add its job: the job before it was not cancelled, and no other worker has got it. A request that is
 /// repeated after its success finds that job over; that is wrong only if the next job turns out to be new.
 pub(super) fn check_predecessor(store: &Store, addition: &Addition, is_new: bool) -> Result<(), Refusal> {
@@ -381,7 +403,9 @@ pub(super) fn check_predecessor(store: &Store, addition: &Addition, is_new: bool
     let is_stale = addition
         .token
         .is_some_and(|token| alive.map_or(is_new, |index| !store.is_token_current(index, token, false)));
-    if is_stale { Err(Refusal::Stale) } else { Ok(()) }
+    let why =
+        if addition.token == Some(UNVERIFIED_TOKEN) { Refusal::OwnerUnanswered } else { Refusal::Stale };
+    if is_stale { Err(why) } else { Ok(()) }
 }
 
 fn blocks_commit(known: Known, is_successor: bool) -> bool {

@@ -96,8 +96,7 @@ impl Census {
             let job = &mut self.jobs[*index];
             let expires = from_unix_ms(image.expires_at.0);
             job.expires = job.expires.min(expires);
-            job.expires_last =
-                if job.dead_from.is_some() { job.expires_last.max(expires) } else { job.expires };
+            job.expires_last = job.expires_last.max(expires);
             return *index;
         }
         let index = self.jobs.len();

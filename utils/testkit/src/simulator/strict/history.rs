@@ -172,7 +172,7 @@ pub struct Job {
     pub dead_from: Option<String>,
     pub created: u64,
     pub expires: u64,
-    /// Later than `expires` for a dead letter that holders made at different times, or under different policies.
+    /// The latest expiry of any replica.
     pub expires_last: u64,
     pub retry: u64,
     pub replicate: u16,

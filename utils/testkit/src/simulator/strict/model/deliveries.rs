@@ -10,6 +10,9 @@ use super::families::Source;
 use super::origins::Origin;
 use super::{Delivery, Model, SKEW, Tracked, matches, names, passes};
 
+/// Of a healthy link.
+const LONGEST_LATENCY: u64 = 30 * super::super::MS;
+
 impl<'a> Model<'a> {
     pub(super) fn check_deliveries(&self) {
         for job in self.jobs.iter().filter(|job| !job.has_twin) {
@@ -64,7 +67,14 @@ impl<'a> Model<'a> {
 
     fn check_eligible(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (family, at) = (self.family(job), delivery.at);
-        if at > job.expires_last + SKEW {
+        // "A replica expires later than its source by the latency of the link". Holders make dead letters at different times.
+        let in_transit = u64::from(job.holders(at).count_ones()) * LONGEST_LATENCY;
+        let expires = if job.dead_from.is_some() {
+            job.expires_last
+        } else {
+            job.expires_last.min(job.expires + in_transit)
+        };
+        if at > expires + SKEW {
             self.blame(
                 "delivered-after-expiry",
                 job,

@@ -472,7 +472,10 @@ impl<'a> Model<'a> {
     /// A prepared job takes its key at the commit, unless another job, or that job's window, has it then.
     fn is_discarded_at_commit(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
-        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.is_root() && !job.was_queued();
+        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.is_root();
+        // "No delivery after [an end] ... once [the partition] ends": a holder that has missed the discard can queue the job.
+        let is_keyed =
+            is_keyed && (!job.was_queued() || self.timeline.has_fault(job.holders(at), job.born(), at));
         let had_key = |index: usize, commit: &Call| {
             let other = &self.families[index];
             let roots = || self.members(index).filter(|job| job.is_root());
