@@ -161,7 +161,7 @@ def history(core: Core, id: str) -> Call[list[FailedAttempt] | None]:
     def nodes() -> Iterator[Address | None]:
         yield None
         # The first command has connected, and so learned of them.
-        yield from core.pool.topology.members()
+        yield from core.pool.topology.holders()
 
     refusal = None
     for node in nodes():
@@ -197,7 +197,7 @@ def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:
     dead_queue = (yield from policy(core, queue))["dead_queue"]
     dead_queue = f"{queue}.dead" if dead_queue == "default" else dead_queue
     found: dict[str, DeadLetter] = {}
-    nodes = core.pool.topology.members()
+    nodes = core.pool.topology.holders()
     failures = 0
     for node in nodes:
         try:

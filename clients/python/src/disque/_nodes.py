@@ -147,6 +147,10 @@ class Topology:
         known = dict.fromkeys([*(node.address for node in self.nodes), *self.seeds])
         return sorted(known, key=lambda address: self._failed.get(address, 0) if self.is_avoided(address) else -1)
 
+    def holders(self) -> list[Address | None]:
+        """Every node that may have jobs, also one that is leaving or has failed lately. `None` stands for the only node."""
+        return [node.address for node in self.nodes] or [None]
+
     def members(self, *, with_avoided: bool = False) -> list[Address | None]:
         """Targets for a command that every node must get. `None` stands for the only node, or for any."""
         members = [node.address for node in self.nodes if node.priority < 100]
