@@ -58,6 +58,7 @@ pub use api::schedule::{
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
 pub(crate) use runtime::effort::Effort;
+pub(crate) use store::disk_budget::DiskBudget;
 pub(crate) use store::footprint::Footprint;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::api::spill::SpillLimits;
 use super::store::Store;
+use super::store::disk_budget::DiskBudget;
 use super::store::footprint::Footprint;
 use crate::aof::{NewSegment, Unmoved};
 use crate::types::{SegmentKey, SpillFacts, SpilledBody, UnixMillis};
@@ -134,11 +135,9 @@ impl SegmentsMut<'_> {
         }
     }
 
-    /// Says whether only the disk's reserve is left, so that no jobs and no replicas are taken, by how much stored jobs may
-    /// still grow then, and how much a compaction may write.
-    pub(crate) fn set_disk_space(self, is_low: bool, spare: u64, compaction_room: u64) {
-        self.0.is_disk_low = is_low;
-        (self.0.spiller.spare_disk_space, self.0.spiller.compaction_room) = (spare, Some(compaction_room));
+    /// Says what may still be logged, and how much a compaction may write.
+    pub(crate) fn set_disk_space(self, budget: DiskBudget, compaction_room: u64) {
+        (self.0.disk, self.0.spiller.compaction_room) = (budget, Some(compaction_room));
     }
 
     /// Before loading: the jobs that records place in this segment have ended.

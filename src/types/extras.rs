@@ -256,6 +256,8 @@ pub(crate) const DELIVERIES: Tag = Tag(47);
 /// The job's first and latest failures, as `attempts.rs` encodes them. SHOW has them only on request.
 #[cfg(feature = "server")]
 pub(crate) const HISTORY: Tag = Tag(58);
+/// Of a job that waits for disk space to become a dead letter: why it does, in one byte.
+pub(crate) const DYING: Tag = Tag(59);
 /// The longest name of a queue that a trace notes.
 pub const MAX_ENDED_IN: usize = 4096;
 /// In an outcome: the time of a purge that does not remove it, eight bytes. No field of SHOW.
@@ -405,6 +407,7 @@ impl<'a> Extras<'a> {
             FIRST_DELAY,
             TARGET_TTLS,
             STAYS,
+            DYING,
             COMMITTED,
             REPLACES,
             REPEATABLE,

@@ -281,16 +281,40 @@ fn a_repeated_acknowledgement_that_meets_a_write_failure_is_answered() {
     assert_eq!(replies, [1, 0, 0].map(Value::Int));
 }
 
-#[test]
-fn all_jobs_of_a_full_disk_can_become_dead_letters() {
-    let Some(disk) = SmallDisk::mount("8m") else { return };
-    let (_server, mut client) = start(&disk, "");
+/// Fills the disk with small jobs, and has workers send these commands for all of them, as fast as they can.
+fn fill_and_work(options: &str, commands: &[&str], finish: impl Fn(&mut Connection, usize)) {
+    let Some(disk) = SmallDisk::mount("4m") else { return };
+    let (server, mut client) = start(&disk, "");
     let mut ids = Vec::new();
-    while let id @ Value::Status(_) = client.run(&format!("ADDJOB q {} 0", body(ids.len()))) {
+    while let id @ Value::Status(_) = client.run(&format!("ADDJOB q {:0300} 0 {options}", ids.len())) {
         ids.push(text(&id));
     }
-    assert_eq!(client.run(&format!("NACK {} DEAD", ids.join(" "))), Value::Int(ids.len() as i64));
-    assert_eq!(info(&mut client, "aof_last_write_status"), "ok");
-    assert_eq!(take(&mut client, "q.dead", ids.len()).len(), ids.len());
-    wait_until("it takes jobs again", || matches!(client.run("ADDJOB q x 0"), Value::Status(_)));
+    for command in commands {
+        assert_eq!(ids_of(&client.run("GETJOB NOHANG COUNT 100000 FROM q")).len(), ids.len());
+        let command = command.replace("TEXT", &"t".repeat(4000));
+        let replies = pipeline(&mut client, ids.iter().map(|id| command.replace("ID", id)));
+        assert!(replies.iter().all(|reply| *reply == Value::Int(1)), "{command:.20}");
+        assert_eq!(info(&mut client, "aof_last_write_status"), "ok", "{command:.20}");
+    }
+    finish(&mut client, ids.len());
+    kill(server);
+    assert_eq!(info_number(&mut start(&disk, "").1, "registered_jobs"), 0);
+}
+
+#[test]
+fn all_jobs_of_a_full_disk_can_fail_and_become_dead_letters() {
+    let nack = "NACK ID DELAY 0 REASON TEXT";
+    fill_and_work("", &[nack, nack, "NACK ID DEAD REASON TEXT"], |client, mut left| {
+        while left > 0 {
+            let ids = ids_of(&client.run("GETJOB COUNT 100 FROM q.dead"));
+            client.run(&format!("ACKJOB {}", ids.join(" ")));
+            left -= ids.len();
+        }
+        wait_until("it takes jobs again", || info_number(client, "aof_disk_low") == 0);
+    });
+}
+
+#[test]
+fn results_that_a_full_disk_has_no_room_for_are_dropped() {
+    fill_and_work("KEEP 1h", &["ACKJOB ID RESULT TEXT"], |_, _| {});
 }

@@ -69,7 +69,7 @@ pub(crate) fn admit(
     if origin.obeys_limits() && store.is_short_of_memory() && !store.free_memory() {
         return Err(Refusal::OutOfMemory);
     }
-    if origin.obeys_limits() && store.is_disk_low {
+    if origin.obeys_limits() && store.disk.is_low {
         return Err(Refusal::DiskLow);
     }
     settle_delay(store, &mut job);

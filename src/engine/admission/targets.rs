@@ -121,7 +121,7 @@ fn set_targets(job: &mut AddJob<'_>, targets: &[u8], ttls: &[u8], terms: &mut Te
 
 /// A successor needs room for its fan-out. A moved job waits for that at its source. A dead letter cannot, and waits in the topic.
 fn may_fan_out(
-    store: &Store,
+    store: &mut Store,
     job: &mut AddJob<'_>,
     origin: Origin,
     content: Content,
@@ -135,7 +135,11 @@ fn may_fan_out(
             job.delay = Span32::new(FAN_OUT_AGAIN);
             Ok(false)
         }
-        room => room.map(|()| true),
+        room => {
+            room?;
+            store.disk.take_for_successor(store.logged_by_fan_out(job.queue, source));
+            Ok(true)
+        }
     }
 }
 

@@ -14,7 +14,8 @@ use super::schedule::CronRequest;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
-pub use restriction::{Restriction, Sight};
+pub use restriction::Restriction;
+pub(crate) use restriction::Sight;
 pub use scans::{JScan, JScanReply, QScan, ScanBudget};
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{Binder, GetByPattern, ReadKept, ReplayJobs, TopicRequest};

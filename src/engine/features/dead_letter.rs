@@ -22,7 +22,8 @@ use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
 use crate::types::extras::{
-    self, DEAD_LETTER, DIED_IN, FIRST_RETRY, FIRST_TTL, FOR_NOW, PREPARED, Pairs, STAYED, STAYS, TARGETS,
+    self, DEAD_LETTER, DIED_IN, DYING, FIRST_RETRY, FIRST_TTL, FOR_NOW, PREPARED, Pairs, STAYED, STAYS,
+    TARGETS,
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
@@ -36,6 +37,9 @@ const RECENT_EXPIRY: Millis = Millis(30_000);
 /// How long a dead letter waits for room to fan out, and by how much its attempts are spread.
 const LONGEST_WAIT_FOR_ROOM: Millis = Millis(600_000);
 const MOST_JITTER: Millis = Millis(10_000);
+
+/// About how much more a dead letter logs than its job has: its metadata, twice, and the end of the job.
+const LETTER_BYTES: usize = 512;
 
 /// Why a job becomes a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +59,15 @@ pub(crate) enum Death {
 }
 
 impl Death {
+    const ALL: [Death; 6] = [
+        Death::MaxDeliveries,
+        Death::Exhausted,
+        Death::Rejected,
+        Death::Expired,
+        Death::OutOfTime,
+        Death::NoRoom,
+    ];
+
     const fn word(self) -> &'static str {
         match self {
             Death::MaxDeliveries | Death::Exhausted => "max-deliveries",
@@ -77,11 +90,33 @@ pub(super) fn dead_letter(
     if !can_die(store, &store.jobs[index]) {
         return false;
     }
-    if !handoff::resume_hand_off(store, index, out) {
+    if handoff::resume_hand_off(store, index, out) {
+        return true;
+    }
+    // An at-most-once job has no timer by which to try again.
+    if store.disk.take_for_successor(store.record_len(index) + LETTER_BYTES)
+        || store.jobs[index].is_at_most_once()
+    {
         let letter = admit_letter(store, replicator, index, why);
         replicator.hand_off(store, index, letter, EndReason::Dead, out);
+    } else {
+        store.change_extras(index, |jobs| jobs.set_extra(index, DYING, &[why as u8]));
+        let pause = Millis(1000 + store.rt.rng.next_u64() % MOST_JITTER.0);
+        store.begin_hand_off(index, pause);
     }
     true
+}
+
+/// Tries again for a job whose dead letter has had no room on the disk. False for any other job.
+pub(super) fn resume_dying(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
+    let why = store.jobs.extras_at(index).get(DYING);
+    let why = Death::ALL.into_iter().find(|death| why == Some(&[*death as u8]));
+    why.is_some_and(|why| dead_letter(store, replicator, index, why, out))
 }
 
 /// A job expires that nobody has done. It gets a dead letter if its queue wants that, if it is a barrier, or if it has
@@ -97,7 +132,8 @@ pub(super) fn dead_letter_expired(
     out: &mut Effects,
 ) -> bool {
     let job = &store.jobs[index];
-    let is_expected = store.policy(job.queue).dead_letters_expired(store.jobs.extras_at(index));
+    let extras = store.jobs.extras_at(index);
+    let is_expected = store.policy(job.queue).dead_letters_expired(extras) || extras.get(DYING).is_some();
     let (is_limited, has_failed) =
         (retry::retry_rules(store, index).max_deliveries > 0, store.failures(index) > 0);
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))

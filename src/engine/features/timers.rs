@@ -128,6 +128,9 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
     let cause = match phase {
         Phase::Leased if !is_at_most_once => return retry::lease_ran_out(store, replicator, index, out),
         Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(store, index, out) => return,
+        Phase::BackingOff | Phase::HandingOff if dead_letter::resume_dying(store, replicator, index, out) => {
+            return;
+        }
         Phase::BackingOff if retry::give_up_if_exhausted(store, replicator, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
         // A legacy holder may have gone on with the job, and objects only when it is asked.

@@ -243,6 +243,7 @@ pub(super) fn takes_copies(store: &Store, image: &JobImage<'_>, name: Option<Que
         image.extras.get(DEAD_LETTER).is_some()
             && store.memory_level() <= MemoryLevel::High
             && !store.disk_fails
+            && store.disk.allows_successor(2 * (image.body.bytes().len() + image.extras.bytes().len()))
     };
     // A pause keeps new jobs out. It must not hold up repair, a drain, a dead letter or a status check.
     let is_new = || image.state == JobState::WaitReplication as u8 && !is_derived(&image.extras);

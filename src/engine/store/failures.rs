@@ -96,12 +96,16 @@ impl Store {
 
     /// A text for which there is no room is dropped.
     fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
-        if [LAST_ERROR, HISTORY].contains(&tag) && !self.has_room_for_note(index, tag, value) {
+        let unlogged = self.jobs[index].body.bytes().map_or(0, <[u8]>::len);
+        let (change, unlogged) =
+            if unlogged >= LARGE_BODY { (Change::Failures, unlogged) } else { (Change::New, 0) };
+        // The value is in this record, and in the next base.
+        let is_logged = self.disk.take_for_text(self.record_len(index) - unlogged + 2 * value.len());
+        if [LAST_ERROR, HISTORY].contains(&tag) && !(is_logged && self.has_room_for_note(index, tag, value)) {
             return;
         }
         self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
-        let is_large = self.jobs[index].body.bytes().is_ok_and(|body| body.len() >= LARGE_BODY);
-        self.mark_changed(index, if is_large { Change::Failures } else { Change::New });
+        self.mark_changed(index, if is_logged { change } else { Change::Standing });
     }
 
     /// Takes in the AOF record of a job's failures.
@@ -118,9 +122,7 @@ impl Store {
     pub(crate) fn has_room_for_note(&self, index: JobIndex, tag: Tag, text: &[u8]) -> bool {
         let more = text.len().saturating_sub(self.jobs.extras_at(index).get(tag).map_or(0, <[u8]>::len));
         let policy = || self.policy_by_name(None, self.queue_name_of(&self.jobs[index]).unwrap_or_default());
-        more == 0
-            || self.has_disk_space_for(more)
-                && self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
+        more == 0 || self.check_room(Purpose::Note, &policy(), Cost::records(more)).is_ok()
     }
 
     /// Takes over what the owner has recorded.

@@ -5,6 +5,7 @@
 use super::Store;
 use super::job::Job;
 use super::phase::Phase;
+use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::{Pairs, TARGETS};
 
 /// How many jobs are sampled, and how many slots are searched for each.
@@ -69,9 +70,11 @@ impl Store {
         Footprint { base, to_drain: end + copies * copy }
     }
 
-    /// Whether stored jobs may grow by so much. At a low disk that must leave the room in which they are drained.
-    pub(crate) fn has_disk_space_for(&self, bytes: usize) -> bool {
-        !self.is_disk_low || (bytes as u64) < self.spiller.spare_disk_space
+    /// About what a record of the whole job takes.
+    pub(crate) fn record_len(&self, index: JobIndex) -> usize {
+        let job = &self.jobs[index];
+        let fixed = self.footprint_without_body(job).base as usize;
+        fixed + job.body.bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len()
     }
 
     pub(crate) fn are_bodies_worth_sharing(&self) -> bool {

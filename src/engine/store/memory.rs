@@ -223,7 +223,7 @@ impl Store {
     /// Whether memory and disk allow for the replicas of new jobs.
     #[inline]
     pub(crate) fn has_room_for_replicas(&self) -> bool {
-        self.memory_level() < MemoryLevel::High && !self.disk_fails && !self.is_disk_low
+        self.memory_level() < MemoryLevel::High && !self.disk_fails && !self.disk.is_low
     }
 
     /// How much of `maxmemory` is in use.

@@ -8,6 +8,7 @@ pub(crate) mod coordinators;
 mod creation_clock;
 pub(crate) mod derived;
 pub(crate) mod details;
+pub(crate) mod disk_budget;
 pub(crate) mod failures;
 pub(crate) mod footprint;
 pub(crate) mod heap;
@@ -39,6 +40,7 @@ pub(crate) mod tenants;
 pub(crate) mod timer_wheel;
 pub(crate) mod timing;
 
+use self::disk_budget::DiskBudget;
 use crate::bus::NodesConf;
 use crate::engine::api::effect::Effects;
 use crate::engine::cluster::Cluster;
@@ -92,8 +94,7 @@ pub(crate) struct Store {
     pub(crate) spiller: Spiller,
     /// The append-only file cannot be written at the moment.
     pub(crate) disk_fails: bool,
-    /// The disk has only its reserve left, which is for the jobs that are here already.
-    pub(crate) is_disk_low: bool,
+    pub(crate) disk: DiskBudget,
     pub(crate) storing_policies: Storing,
     pub(crate) users: UserRows,
     collection: policy::deletions::Collection,
@@ -129,7 +130,7 @@ impl Store {
             journal: Journal::default(),
             spiller: Spiller::default(),
             disk_fails: false,
-            is_disk_low: false,
+            disk: DiskBudget::UNLIMITED,
             storing_policies: Storing::default(),
             users: UserRows::default(),
             collection: Default::default(),

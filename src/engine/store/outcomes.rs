@@ -420,6 +420,14 @@ impl Store {
             (until, extras) = (until.max(known.until), more);
         }
         self.make_room_for_result(&mut extras);
+        // The result is in the log, and in the next base. While the log cannot be written it takes no room there.
+        if extras
+            .get(RESULT)
+            .is_some_and(|result| !self.disk_fails && !self.disk.take_for_text(2 * result.len()))
+        {
+            extras.remove(RESULT);
+            extras.set(RESULT_DROPPED, b"disk");
+        }
         self.put_outcome(id, until, extras);
         if self.outcomes.is_watched(id) {
             self.emit(Event::JobEnded(id));

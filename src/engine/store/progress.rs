@@ -31,13 +31,13 @@ impl Store {
     /// An empty text removes the report. So does one without room, since the earlier report is outdated.
     #[cold]
     pub(crate) fn set_progress(&mut self, index: JobIndex, text: &[u8]) {
-        let extras = self.jobs.extras(&self.jobs[index]);
-        let before = extras.get(PROGRESS).unwrap_or_default();
+        let before = self.jobs.extras_at(index).get(PROGRESS).unwrap_or_default();
         if before == text {
             return;
         }
-        let fits = text.len() <= before.len()
-            || text.len() <= MAX_PROGRESS && self.has_room_for_progress(index, text.len() - before.len());
+        let more = text.len().saturating_sub(before.len());
+        let fits = more == 0 || text.len() <= MAX_PROGRESS && self.has_room_for_progress(index, more);
+        let extras = self.jobs.extras_at(index);
         let extras = if fits && !text.is_empty() {
             extras.with(PROGRESS, text)
         } else {
@@ -46,8 +46,9 @@ impl Store {
         self.change_extras(index, |jobs| jobs.set_extras(index, extras));
     }
 
-    fn has_room_for_progress(&self, index: JobIndex, bytes: usize) -> bool {
+    fn has_room_for_progress(&mut self, index: JobIndex, bytes: usize) -> bool {
         self.check_room(Purpose::Progress, &self.policy(self.jobs[index].queue), Cost::payload(bytes)).is_ok()
+            && self.disk.take_for_text(bytes)
     }
 }
 

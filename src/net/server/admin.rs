@@ -7,6 +7,7 @@ use super::step::Requester;
 use crate::admin::internal::InfoSource;
 use crate::command::internal::{CommandError, integer};
 use crate::config::{Configuration, SetError, Setting, SettingSet};
+use crate::engine::DiskBudget;
 use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
 use crate::engine::{MemoryLevel, Persistence, UsersChange};
 use crate::net::connections::{Cause, Closing, client_budget};
@@ -173,7 +174,7 @@ impl Server {
         let Some(all_written) = self.storage.turn_off(&self.engine, &self.config) else { return };
         self.step(Input::Control(Control::Persist(Persistence::Off)));
         self.step(Input::Control(Control::DiskFailing(false)));
-        self.engine.segments_mut().set_disk_space(false, u64::MAX, u64::MAX);
+        self.engine.segments_mut().set_disk_space(DiskBudget::UNLIMITED, u64::MAX);
         self.connections.end_holding(all_written);
     }
 

@@ -5,7 +5,7 @@
 //! I/O; `aof/space.rs` measures and acts.
 
 use crate::disk::Capacity;
-use crate::engine::Footprint;
+use crate::engine::{DiskBudget, Footprint};
 
 /// The margin is this share of the file system, within these bounds. It covers what is logged between two measurements.
 const MARGIN_SHARE: u64 = 32;
@@ -52,13 +52,18 @@ impl Usage {
     }
 
     pub(super) fn reserve(&self) -> u64 {
-        // The dead letters take about as much as the base, and may be logged faster than a rewrite frees their jobs.
+        // The second base is for what the jobs grow by: see `budget`.
         self.log_room().saturating_add(2 * self.jobs.base + self.compaction)
     }
 
-    /// By how much the jobs may grow, in the log and in the next base, while half of the room for dead letters remains.
-    pub(super) fn spare(&self) -> u64 {
-        self.disk.free.saturating_sub(self.jobs.base + self.jobs.base / 2 + self.margin()) / 2
+    /// What workers may log beside the ends of jobs. It leaves room for those, for a base, and for half of the margin.
+    pub(super) fn budget(&self, level: Level) -> DiskBudget {
+        let needed = self.log_room().saturating_add(self.jobs.base) - self.margin() / 2;
+        DiskBudget {
+            is_low: level == Level::Low,
+            left: self.disk.free.saturating_sub(needed),
+            for_successors: self.jobs.base / 2,
+        }
     }
 
     pub(super) fn level(&self, before: Level) -> Level {

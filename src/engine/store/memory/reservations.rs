@@ -104,14 +104,14 @@ impl Store {
     /// Whether a successor of `source` may fan out in a topic now. No producer has reserved room for that.
     #[cold]
     pub(crate) fn check_room_to_fan_out(&self, topic: &[u8], source: JobIndex) -> Result<(), Refusal> {
-        let copies: usize = self.queues.policies.bindings(topic).map(Bindings::count).sum();
+        let copies = self.bindings_of(topic);
         if copies <= 1 {
             return Ok(());
         }
         let (job, extras) = (&self.jobs[source], self.jobs.extras_at(source));
         let (body, record) =
             (job.body.bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
-        if !self.has_disk_space_for(2 * copies * (record + body)) {
+        if !self.disk.allows_successor(self.logged_by_fan_out(topic, source)) {
             return Err(Refusal::DiskLow);
         }
         let records =
@@ -119,6 +119,15 @@ impl Store {
         // A tenant pays for each bound job's body and attributes, but only once that job exists.
         let cost = Cost { jobs: 1, payload: 1, ..records };
         self.check_room(Purpose::Note, &self.policy_by_name(self.queues.find(topic), topic), cost)
+    }
+
+    /// Each bound job is in the log and in the next base, and needs the records of its end.
+    pub(crate) fn logged_by_fan_out(&self, topic: &[u8], source: JobIndex) -> usize {
+        3 * self.bindings_of(topic) * self.record_len(source)
+    }
+
+    fn bindings_of(&self, topic: &[u8]) -> usize {
+        self.queues.policies.bindings(topic).map(Bindings::count).sum()
     }
 
     /// Runs a check with the bytes of one job's fan-out. It tries their upper bound first, which needs no look at the bound queues.

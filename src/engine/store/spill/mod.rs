@@ -58,8 +58,6 @@ pub(crate) struct Spiller {
     last_compaction: UnixMillis,
     /// How much one compaction may write before it frees anything. `None`: any amount.
     pub(crate) compaction_room: Option<u64>,
-    /// By how much stored jobs may grow while the disk is low.
-    pub(crate) spare_disk_space: u64,
     suspects: Suspects,
     /// The driver has many reads to do, so background work should add none.
     pub(crate) are_reads_behind: bool,
@@ -162,7 +160,7 @@ impl Store {
         } else if spiller.compacting.is_searching() {
             Some(UnixMillis(0))
         } else {
-            let pause = if self.is_disk_low { COMPACTION_PAUSE_ON_LOW_DISK } else { COMPACTION_PAUSE };
+            let pause = if self.disk.is_low { COMPACTION_PAUSE_ON_LOW_DISK } else { COMPACTION_PAUSE };
             (totals.dead > totals.live.max(limits.trigger_bytes)).then_some(spiller.last_compaction + pause)
         }
     }

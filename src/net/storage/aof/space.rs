@@ -10,6 +10,7 @@ use crate::admin::internal::ReserveFacts;
 use crate::aof::{Failure, Seq, SyncPolicy};
 use crate::command::internal::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
+use crate::engine::DiskBudget;
 use crate::engine::internal::Engine;
 use crate::net::storage::Storage;
 use crate::net::storage::reserve::{Level, Usage};
@@ -139,11 +140,8 @@ impl OpenFile {
         let urgency = if self.cannot_grow() { Level::Low } else { level };
         self.space.measure_at = now + if urgency == Level::Low { PERIOD_WHEN_LOW } else { PERIOD };
         self.space.measure_from = Seq(self.journal.seq().0.saturating_add(usage.unmeasured_bytes()));
-        engine.segments_mut().set_disk_space(
-            level == Level::Low && !self.once,
-            usage.spare(),
-            usage.compaction_room(),
-        );
+        let budget = if self.once { DiskBudget::UNLIMITED } else { usage.budget(level) };
+        engine.segments_mut().set_disk_space(budget, usage.compaction_room());
         if self.rewrites.running().is_none() {
             // A new log helps against a limit on the size of files even if no record is dead.
             let is_useful = usage.is_rewrite_useful(urgency) || self.cannot_grow();
