@@ -3,7 +3,7 @@
 //! A node cannot refuse the end of a job or its fan-out. So a job whose outcome is retained, or that will become one job for
 //! each bound queue, counts with the size of what it becomes, and producers are refused in time.
 
-use super::bodies::{SHARED_FROM, may_be_derived};
+use super::bodies::{SHARED_FROM, has_derived_id, may_be_derived};
 use super::meter::{Cost, Purpose};
 use crate::engine::api::policy::Policy;
 use crate::engine::api::reply::Refusal;
@@ -44,7 +44,8 @@ impl Store {
             let copied = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(copied));
         }
-        if has_targets && (!job.delay.is_zero() || job.phase == Phase::Prepared) {
+        // A producer waits for its job's replicas, and so for the fan-out. One command can make any number of successors.
+        if has_targets && (!job.delay.is_zero() || job.phase == Phase::Prepared || has_derived_id(job)) {
             bytes += self.fan_out_bytes(extras, body);
         }
         if bytes > 0 {
