@@ -7,11 +7,11 @@ use disque::types::Millis;
 use super::support::{cluster, each};
 use crate::net::Net;
 
-const JOBS: usize = 24;
+const JOBS: usize = 40;
 const BOUND: usize = 40;
 const ATTRIBUTE_BYTES: usize = 4000;
-/// What fits into twice the quota, and a fan-out that begins within it.
-const MOST_JOBS: usize = (2 << 20) / ATTRIBUTE_BYTES + BOUND;
+/// Twice the quota for jobs that exist, and as much for fan-outs that were pending then.
+const MOST_JOBS: usize = (4 << 20) / ATTRIBUTE_BYTES;
 
 fn tenant_with_topic(topic: &str) -> Net {
     let mut net = cluster(3);
