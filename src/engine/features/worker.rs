@@ -53,6 +53,10 @@ pub(crate) fn working(
     let seconds = lease.unwrap_or(job.retry.millis()).secs_ceil() as i64;
     // No worker can have a prepared job, and legacy holders would take WORKING for its commit.
     if job.phase != Phase::Replicating && job.is_owned() && !store.stands_apart(index) {
+        if job.phase != Phase::Leased && store.failures(index) > 0 {
+            // The same delivery may fail a second time.
+            store.begin_counting_deliveries(index, store.failures(index));
+        }
         store.take_out_of_queue(index);
         store.set_due(index, Due::Renewed(lease));
         store.mark_changed(index, Change::Standing);
