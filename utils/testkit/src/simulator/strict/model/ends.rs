@@ -447,7 +447,7 @@ impl<'a> Model<'a> {
             && job.gone() >= call.sent
     }
 
-    fn is_replaced(&self, job: &Tracked<'a>, at: u64) -> bool {
+    pub(super) fn is_replaced(&self, job: &Tracked<'a>, at: u64) -> bool {
         let key = self.family(job).option("DEDUP");
         self.families.iter().enumerate().any(|(index, other)| {
             let replaces = other.has("REPLACE")
@@ -496,9 +496,9 @@ impl<'a> Model<'a> {
 
     fn is_check_resolved(&self, check: &Tracked<'a>, at: u64) -> bool {
         let about = check.origins.iter().filter(|entry| entry.origin == Origin::StatusCheck);
-        about
-            .filter_map(|entry| entry.source)
-            .any(|job| self.jobs[job].effective(&["ENQUEUE", "CANCEL"]).any(|call| call.sent <= at))
+        about.filter_map(|entry| entry.source).map(|job| &self.jobs[job]).any(|job| {
+            job.expires <= at + SKEW || job.effective(&["ENQUEUE", "CANCEL"]).any(|call| call.sent <= at)
+        })
     }
 
     /// A descendant is taken back: its source was finished after all, or outlived the hand-off. A status check ends with its
@@ -520,7 +520,7 @@ impl<'a> Model<'a> {
                 }
                 // A commit cancels the status check, and with it a dead letter that is being made of it.
                 _ if source.may_be_from(Origin::StatusCheck)
-                    && source.gone() >= job.born()
+                    && source.gone() + SKEW >= job.created.min(job.born())
                     && self.is_check_resolved(source, at.min(source.gone())) =>
                 {
                     true

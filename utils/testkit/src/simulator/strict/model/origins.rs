@@ -60,7 +60,14 @@ impl<'a> Model<'a> {
             for index in self.families[family].jobs.clone() {
                 let job = &self.jobs[index];
                 let fits = |entry: &&Entry| {
-                    entry.queue == job.queue && entry.source != Some(index) && entry.from <= job.born() + SKEW
+                    let is_bound = || {
+                        self.effective("QBIND")
+                            .any(|call| call.word(2) == job.queue && call.sent <= job.born())
+                    };
+                    entry.queue == job.queue
+                        && entry.source != Some(index)
+                        && entry.from <= job.born() + SKEW
+                        && (!entry.fanned_out || is_bound())
                 };
                 let mut origins: Vec<Entry> = entries.iter().filter(fits).cloned().collect();
                 // The reply names the producer's own job.
@@ -203,7 +210,15 @@ impl<'a> Model<'a> {
                 job.replicate == 1 && routes.may.contains(next.queue.as_str()) && next.born() == job.gone();
             is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
         };
-        routes.may_be_topic && routes.may_stay && self.members(job.family).any(is_successor)
+        // topics.md: dead letters fan out "once memory, disk and quotas have room".
+        let has_quota = |field| self.policies.values(&job.queue, field, 0, job.born()).may_be_on();
+        let may_wait =
+            job.dead_from.is_some() && ["tenant-max-jobs", "tenant-max-bytes"].into_iter().any(has_quota);
+        let is_next_letter =
+            |next: &Tracked<'_>| next.index > job.index && next.queue == job.queue && !job.was_queued();
+        routes.may_be_topic
+            && ((routes.may_stay || may_wait) && self.members(job.family).any(is_successor)
+                || may_wait && self.members(job.family).any(is_next_letter))
     }
 
     /// The commands that may have moved the job by then, and where to. MOVE takes only the jobs that existed at its start.

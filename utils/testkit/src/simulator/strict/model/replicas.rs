@@ -133,7 +133,11 @@ impl<'a> Model<'a> {
         let mut sources = job.origins.iter().filter_map(|entry| entry.source);
         let is_ending = is_ended(job)
             || sources.any(|source| is_ended(&self.jobs[source]))
-            || self.members(job.family).any(|parent| !parent.was_queued() && is_ended(parent));
+            || self.members(job.family).any(|parent| {
+                // A REPLACE that cannot reach the owner ends a job that may be fanning out there.
+                let is_replaced = self.is_replaced(parent, later) && !self.timeline.is_quiet(at, at);
+                !parent.was_queued() && (is_ended(parent) || is_replaced)
+            });
         // A purge is a background scan at each node. Other ends take long only to reach a node that was away.
         let may_linger = || match self.end_of(job, at) {
             None | Some("moved" | "dead-lettered") => false,
