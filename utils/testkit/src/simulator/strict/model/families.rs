@@ -1,5 +1,6 @@
 //! What producers asked for and were told. A family is one added job with its descendants.
 
+use super::super::super::WALL_AT_START;
 use super::super::history::{Call, History, Job, duration, from_unix_ms, option};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,12 +141,19 @@ pub fn join<'a>(families: &mut Vec<Family<'a>>, job: &'a Job, index: usize) -> O
         // "A key or a schedule's time has one job per side", and one side may have begun earlier and finished later.
         families[at].sent = families[at].sent.min(job.created.saturating_sub(super::SKEW));
         // A topic can retain and drop the schedule's own job before any node has shown it.
-        if let Some(due) = job.attribute("due").and_then(|due| due.parse().ok())
+        if let Some(due) = job.attribute("due").and_then(time_of)
             && job.queue != families[at].queue
         {
-            families[at].sent = families[at].sent.min(super::super::history::from_unix_ms(due));
+            families[at].sent = families[at].sent.min(due);
         }
     }
     families[at].jobs.push(index);
     Some(at)
+}
+
+/// A date such as `2027-01-15T08:00:04Z` in simulated time. A run ends on the day on which it begins.
+fn time_of(date: &str) -> Option<u64> {
+    let mut parts = date.get(11..19)?.split(':');
+    let seconds = parts.try_fold(0, |seconds, part| Some(seconds * 60 + part.parse::<u64>().ok()?))?;
+    (seconds * super::super::SECOND).checked_sub(WALL_AT_START % (86_400 * super::super::SECOND))
 }
