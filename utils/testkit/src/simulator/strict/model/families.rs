@@ -1,6 +1,6 @@
 //! What producers asked for and were told. A family is one added job with its descendants.
 
-use super::super::super::WALL_AT_START;
+use super::super::super::clock::WALL_AT_START;
 use super::super::history::{Call, History, Job, duration, from_unix_ms, option};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
