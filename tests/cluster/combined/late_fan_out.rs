@@ -78,3 +78,23 @@ fn a_status_check_waits_for_room_and_its_job_stays() {
     assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
     assert_eq!(net.must(0, &format!("ENQUEUE {jobs}")), format!(":{JOBS}"));
 }
+
+#[test]
+fn schedules_that_fire_together_stay_within_the_quota() {
+    let mut net = tenant_with_topic("a.t");
+    let value = "v".repeat(ATTRIBUTE_BYTES - 100);
+    for number in 0..JOBS {
+        net.must(0, &format!("CRON SET a.{number} EVERY 2s QUEUE a.t BODY x ATTR name {value}"));
+    }
+    net.run(Millis(5000));
+    assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
+}
+
+#[test]
+fn the_reason_of_a_dead_letter_counts_for_each_bound_queue() {
+    let mut net = tenant_with_topic("a.q.dead");
+    let jobs = (0..JOBS).map(|_| net.add_job(0, "ADDJOB a.q x 1000")).collect::<Vec<_>>().join(" ");
+    net.must(0, &format!("NACK {jobs} DEAD REASON {}", "r".repeat(ATTRIBUTE_BYTES)));
+    net.run(Millis(5000));
+    assert!((BOUND..=MOST_JOBS).contains(&bound_jobs(&mut net)), "{}", bound_jobs(&mut net));
+}

@@ -114,11 +114,6 @@ impl Store {
 
 /// The ID of a derived job tells the longest time to live.
 #[inline]
-pub(super) fn has_derived_id(job: &Job) -> bool {
-    job.id.ttl_minutes() | 1 == u16::MAX
-}
-
-#[inline]
 pub(super) fn may_be_derived(job: &Job) -> bool {
-    has_derived_id(job) && job.body.len() >= SHARED_FROM
+    job.id.ttl_minutes() | 1 == u16::MAX && job.body.len() >= SHARED_FROM
 }

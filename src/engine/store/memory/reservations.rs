@@ -3,7 +3,7 @@
 //! A node cannot refuse the end of a job or its fan-out. So a job whose outcome is retained, or that will become one job for
 //! each bound queue, counts with the size of what it becomes, and producers are refused in time.
 
-use super::bodies::{SHARED_FROM, has_derived_id, may_be_derived};
+use super::bodies::{SHARED_FROM, may_be_derived};
 use super::meter::{Cost, Purpose};
 use crate::engine::api::policy::Policy;
 use crate::engine::api::reply::Refusal;
@@ -19,7 +19,9 @@ use crate::engine::store::policy::map::Bindings;
 use crate::engine::store::retained::RETAINED_BYTES;
 use crate::engine::store::tenants::{Usage, record_bytes};
 use crate::types::Extras;
-use crate::types::extras::{ATTRIBUTES, GROUP, KEEP, KEY, Pairs, TARGETS, WINDOW};
+use crate::types::extras::{
+    ATTRIBUTES, DEAD_LETTER, GROUP, HISTORY, KEEP, KEY, LAST_ERROR, Pairs, TARGETS, WINDOW,
+};
 
 /// An outcome's end reason, time and queue tag.
 const OUTCOME_LIST_BYTES: usize = 56;
@@ -44,9 +46,11 @@ impl Store {
             let copied = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(copied));
         }
-        // A producer waits for its job's replicas, and so for the fan-out. One command can make any number of successors.
-        if has_targets && (!job.delay.is_zero() || job.phase == Phase::Prepared || has_derived_id(job)) {
+        if has_targets && (!job.delay.is_zero() || job.phase == Phase::Prepared) {
             bytes += self.fan_out_bytes(extras, body);
+        } else if has_targets {
+            // It waits only for its replicas, so the policies of the bound queues are not worth looking up.
+            bytes += fan_out_bytes(extras, body, |_| None);
         }
         if bytes > 0 {
             self.jobs.reserve(index, bytes);
@@ -165,11 +169,12 @@ fn fan_out_bytes(extras: &Extras<'_>, body: usize, keeps_body: impl Fn(&[u8]) ->
 
 /// Bytes of the extras that each job of a batch or a fan-out has for itself.
 fn inherited_bytes(extras: &Extras<'_>) -> usize {
-    let (attributes, group) = (extras.get(ATTRIBUTES), extras.get(GROUP));
-    if attributes.is_none() && group.is_none() {
+    let texts = [ATTRIBUTES, DEAD_LETTER, LAST_ERROR, HISTORY].into_iter().filter_map(|tag| extras.get(tag));
+    let group = extras.get(GROUP).map_or(0, |group| group.len() + GROUPED_JOB_BYTES);
+    let values = texts.map(<[u8]>::len).sum::<usize>() + group;
+    if values == 0 {
         return 0;
     }
-    let values = attributes.map_or(0, <[u8]>::len) + group.map_or(0, |group| group.len() + GROUPED_JOB_BYTES);
     size_of::<Extras<'_>>() + block_bytes(values + 48)
 }
 
