@@ -16,6 +16,8 @@ impl<'a> Model<'a> {
             let is_confirmed = self.is_confirmed(index);
             if is_confirmed
                 && family.jobs.is_empty()
+                // The census does not see an ASYNC job that its node is still placing elsewhere.
+                && !(family.has("ASYNC") && self.effective("DELJOB").any(|call| family.id == Some(call.word(1))))
                 && !self.has_arrived(index, family.queue, (family.sent, family.finished), None)
             {
                 let text = format!("no node ever stored the job that was added to {}", family.queue);

@@ -198,6 +198,12 @@ impl<'a> Model<'a> {
         queues
     }
 
+    /// topics.md: dead letters fan out "once memory, disk and quotas have room".
+    pub(super) fn may_wait_for_room(&self, job: &Tracked<'a>) -> bool {
+        let has_quota = |field| self.policies.values(&job.queue, field, 0, job.born()).may_be_on();
+        job.dead_from.is_some() && ["tenant-max-jobs", "tenant-max-bytes"].into_iter().any(has_quota)
+    }
+
     /// A job that its node accepted without knowing of a binding is handed off to its own queue, where its successor fans out.
     pub(super) fn has_entered_topic_again(&self, job: &Tracked<'a>, by: u64) -> bool {
         // "`QPURGE`, `QBIND` and `AT` are as exact as the nodes' clocks agree."
@@ -210,10 +216,7 @@ impl<'a> Model<'a> {
                 job.replicate == 1 && routes.may.contains(next.queue.as_str()) && next.born() == job.gone();
             is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
         };
-        // topics.md: dead letters fan out "once memory, disk and quotas have room".
-        let has_quota = |field| self.policies.values(&job.queue, field, 0, job.born()).may_be_on();
-        let may_wait =
-            job.dead_from.is_some() && ["tenant-max-jobs", "tenant-max-bytes"].into_iter().any(has_quota);
+        let may_wait = self.may_wait_for_room(job);
         let is_next_letter =
             |next: &Tracked<'_>| next.index > job.index && next.queue == job.queue && !job.was_queued();
         routes.may_be_topic

@@ -134,8 +134,10 @@ impl<'a> Model<'a> {
         let is_ending = is_ended(job)
             || sources.any(|source| is_ended(&self.jobs[source]))
             || self.members(job.family).any(|parent| {
-                // A REPLACE that cannot reach the owner ends a job that may be fanning out there.
-                let is_replaced = self.is_replaced(parent, later) && !self.timeline.is_quiet(at, at);
+                // A REPLACE or a purge ends a job that its owner, behind a slow link, may be fanning out: "restored when it ends".
+                let is_purged = self.is_purged(&parent.queue, parent.family, parent.created, later);
+                let is_replaced = (self.is_replaced(parent, later) || is_purged)
+                    && self.timeline.has_fault(parent.holders(at), at, at);
                 !parent.was_queued() && (is_ended(parent) || is_replaced)
             });
         // A purge is a background scan at each node. Other ends take long only to reach a node that was away.
