@@ -22,6 +22,7 @@ impl Delivery {
                 self.grouping = Grouping::default();
                 self.patterns = Patterns::default();
                 self.asking.clear();
+                self.held_lines.clear();
                 self.routing.forget_queues();
             }
             Lifecycle::NodeBack(_)
