@@ -108,9 +108,11 @@ class Blocking(ServerTest):
                 client.nack(id, dead=True, reason="broken")
         client = self.open(nodes[0])
         eventually(lambda: len(client.dead_letters("q")) == 3, "all are listed")
-        for node in client._core.pool.topology.nodes:
-            client._core.pool.topology.mark_failed(node.address)
-        self.assertEqual(len(client.dead_letters("q")), 3, "nodes that have just come back are asked too")
+        wary = self.client(nodes[0])
+        eventually(lambda: len(wary.dead_letters("q")) == 3, "it knows all nodes")
+        for node in wary._core.pool.topology.nodes:
+            wary._core.pool.topology.mark_failed(node.address)
+        self.assertEqual(len(wary.dead_letters("q")), 3, "nodes that have just come back are asked too")
         [last] = client.dead_letters("q", count=1)
         expected = ("q", b"body2", {"n": "2"}, "rejected", 1, "broken")
         self.assertEqual(dataclasses.astuple(last)[1:-1], expected)

@@ -148,7 +148,7 @@ class Topology:
         return sorted(known, key=lambda address: self._failed.get(address, 0) if self.is_avoided(address) else -1)
 
     def holders(self) -> list[Address | None]:
-        """Every node that may have jobs, also one that is leaving or has failed lately. `None` stands for the only node."""
+        """Every node that may have jobs, also one that is leaving or has failed lately. `None` is the only node."""
         return [node.address for node in self.nodes] or [None]
 
     def members(self, *, with_avoided: bool = False) -> list[Address | None]:
