@@ -40,7 +40,7 @@ pub use crate::compat::{engine::prepare_to_stop, spill};
 pub use admission::unique::KeyTotals;
 pub use api::effect::{BodyRef, Hold, Image, Images, JobRow, Rows, SendTo, Siblings};
 pub use api::input::{ClientId, HandedJob, LinkId, PeerLinkId, Persistence, UserRules, UsersChange, Via};
-pub use api::policy::{Policy, PolicyField, policy_manual};
+pub use api::policy::{PolicyField, policy_manual, released::Policy};
 pub use api::reply::{
     ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
     ScheduleDetails,

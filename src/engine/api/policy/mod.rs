@@ -15,20 +15,9 @@ use binding::Binding;
 use purge::Purge;
 use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
 
-/// Makes of rows
-///
-/// ```text
-/// /// What it is for. How to choose it.
-/// Variant = "name", field: Type = default, check function;
-/// ```
-///
-/// the struct [`Policy`] with a field for each, the enum [`PolicyField`] that names them, and the functions that go from
-/// one to the other. `check` is optional. Defaults are constants.
-macro_rules! fields {
-    ($(
-        $(#[doc = $doc:literal])+
-        $variant:ident = $name:literal, $field:ident: $type:ty = $default:expr $(, check $check:path)? ;
-    )+) => {
+/// Declares a struct with a field for each row of `fields!`.
+macro_rules! policy_struct {
+    ($( $(#[doc = $doc:literal])+ $variant:ident, $field:ident: $type:ty = $default:expr; )+) => {
         /// What a queue is told to do: the value that holds for each field.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Policy {
@@ -49,6 +38,39 @@ macro_rules! fields {
             #[expect(deprecated, reason = "the released field needs a value")]
             pub const DEFAULT: Policy =
                 Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
+
+            /// The value of `field`, as QCONF GET answers it.
+            pub fn show(&self, field: PolicyField) -> Vec<u8> {
+                match field {
+                    $( PolicyField::$variant => Value::show(&self.$field), )+
+                }
+            }
+        }
+    };
+}
+
+/// Makes of rows
+///
+/// ```text
+/// /// What it is for. How to choose it.
+/// Variant = "name", field: Type = default, check function;
+/// ```
+///
+/// the struct [`Policy`] with a field for each, the enum [`PolicyField`] that names them, and the functions that go from
+/// one to the other. `check` is optional. Defaults are constants.
+macro_rules! fields {
+    ($(
+        $(#[doc = $doc:literal])+
+        $variant:ident = $name:literal, $field:ident: $type:ty = $default:expr $(, check $check:path)? ;
+    )+) => {
+        policy_struct! { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ }
+
+        /// The exported [`Policy`](released::Policy), whose `overflow` keeps the values that it was released with.
+        pub(crate) mod released {
+            use super::values::released::Overflow;
+            use super::*;
+
+            policy_struct! { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ }
         }
 
         /// The name of a field.
@@ -97,13 +119,6 @@ macro_rules! fields {
                     } )+
                 }
                 Ok(())
-            }
-
-            /// The value of `field`, as QCONF GET answers it.
-            pub fn show(&self, field: PolicyField) -> Vec<u8> {
-                match field {
-                    $( PolicyField::$variant => Value::show(&self.$field), )+
-                }
             }
         }
     };

@@ -48,6 +48,8 @@ pub enum Overflow {
 }
 
 impl Overflow {
+    const EXPECTED: &str = "one of reject, drop-oldest, drop-newest, dead";
+    /// In the order of the variants.
     const WORDS: [(&str, Overflow); 5] = [
         ("reject", Overflow::Reject),
         ("drop-oldest", Overflow::DropOldest),
@@ -59,11 +61,10 @@ impl Overflow {
 
 impl Value for Overflow {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        // The first text is released, so only the second can name the later value.
-        const EXPECTED: &str = "one of reject, drop-oldest, drop-newest, dead";
+        // `EXPECTED` is a released text, so only this one can name the later value.
         const DROPS: &str = "one of reject, drop-oldest, drop-newest, drop-expiring, dead";
-        let word = one(words, EXPECTED)?;
-        let expected = if word.starts_with(b"drop") { DROPS } else { EXPECTED };
+        let word = one(words, Overflow::EXPECTED)?;
+        let expected = if word.starts_with(b"drop") { DROPS } else { Overflow::EXPECTED };
         let found = Overflow::WORDS.iter().find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
         found.map(|(_, overflow)| *overflow).ok_or(ValueError::Expected(expected))
     }
@@ -71,6 +72,37 @@ impl Value for Overflow {
     fn show(&self) -> Vec<u8> {
         let found = Overflow::WORDS.iter().find(|(_, overflow)| overflow == self);
         found.expect("each has a word").0.into()
+    }
+}
+
+/// Types of the exported `Policy` that have grown since their release.
+pub(crate) mod released {
+    use super::{Value, ValueError};
+
+    /// What is done when a queue has no room for a new job.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub enum Overflow {
+        /// The producer gets an error.
+        #[default]
+        Reject,
+        /// The oldest of the least urgent jobs ends.
+        DropOldest,
+        /// The youngest of the least urgent jobs ends.
+        DropNewest,
+        /// The oldest of the least urgent jobs becomes a dead letter.
+        Dead,
+    }
+
+    impl Value for Overflow {
+        fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+            let all = [Overflow::Reject, Overflow::DropOldest, Overflow::DropNewest, Overflow::Dead];
+            let found = all.get(super::Overflow::parse(words)? as usize);
+            found.copied().ok_or(ValueError::Expected(super::Overflow::EXPECTED))
+        }
+
+        fn show(&self) -> Vec<u8> {
+            super::Overflow::WORDS[*self as usize].0.into()
+        }
     }
 }
 
