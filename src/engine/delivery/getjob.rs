@@ -494,11 +494,14 @@ impl Delivery {
 
     pub(crate) fn serve_line(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
         while let Some(queue) = store.queues.queue(name).filter(|queue| queue.line.has_listeners()) {
+            let is_watched = queue.line.is_watched();
             if store.rt.is_joining {
+                if is_watched {
+                    store.queues.update_prefixes(name, &store.jobs);
+                }
                 self.held_lines.insert(name);
                 return;
             }
-            let is_watched = queue.line.is_watched();
             if !queue.has_next() || queue.has_groups() {
                 self.clear_the_way(store, name, out);
             }

@@ -28,3 +28,11 @@ fn the_longest_trace_can_be_read_from_the_file() {
         play(&format!("1 nodes; 0 QCONF SET * keep 1h keep-body yes; {job}; 0 restart"));
     }
 }
+
+#[test]
+fn a_joining_node_keeps_the_index_of_a_pattern_current() {
+    play(
+        "4 nodes; 3 QBIND a.check a; 2 CLUSTER RESET SOFT; 2 ADDJOB a.check body4 3000 SYNC ATTR n 1; \
+         2 GETJOB NOHANG COUNT 3 LEASE 50ms FROM PATTERN a*; 0 wait 3000",
+    );
+}
