@@ -594,6 +594,10 @@ impl World {
             self.lose_files(node);
         }
         self.start_node(node);
+        // "The job has one copy, so any fault can lose it": the term for a reserved replica goes to the old ID.
+        for job in self.jobs_at(node).iter().filter(|job| job.retry.0 == 0 && job.state == JobState::Active) {
+            self.ledger.excuse(&job.id.text());
+        }
         self.meet(introducer, node);
         let Some(old) = old.filter(|_| amount % 4 < 2) else { return };
         for other in 0..self.nodes.len() {
