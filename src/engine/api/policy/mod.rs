@@ -17,10 +17,10 @@ use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
 
 /// Declares a struct with a field for each row of `fields!`.
 macro_rules! policy_struct {
-    ($( $(#[doc = $doc:literal])+ $variant:ident, $field:ident: $type:ty = $default:expr; )+) => {
+    ($vis:vis struct { $( $(#[doc = $doc:literal])+ $variant:ident, $field:ident: $type:ty = $default:expr; )+ }) => {
         /// What a queue is told to do: the value that holds for each field.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        pub struct Policy {
+        $vis struct Policy {
             $( $(#[doc = $doc])+ pub $field: $type, )+
             /// Always empty.
             #[deprecated(note = "a policy no longer lists the bindings of its topic; ask QBINDINGS")]
@@ -36,11 +36,11 @@ macro_rules! policy_struct {
         impl Policy {
             /// The policy of a queue that was told nothing.
             #[expect(deprecated, reason = "the released field needs a value")]
-            pub const DEFAULT: Policy =
+            $vis const DEFAULT: Policy =
                 Policy { $( $field: $default, )+ bindings: Vec::new(), purges: Vec::new(), tenants: Vec::new(), says_more: false };
 
             /// The value of `field`, as QCONF GET answers it.
-            pub fn show(&self, field: PolicyField) -> Vec<u8> {
+            $vis fn show(&self, field: PolicyField) -> Vec<u8> {
                 match field {
                     $( PolicyField::$variant => Value::show(&self.$field), )+
                 }
@@ -63,14 +63,14 @@ macro_rules! fields {
         $(#[doc = $doc:literal])+
         $variant:ident = $name:literal, $field:ident: $type:ty = $default:expr $(, check $check:path)? ;
     )+) => {
-        policy_struct! { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ }
+        policy_struct! { pub(crate) struct { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ } }
 
         /// The exported [`Policy`](released::Policy), whose `overflow` keeps the values that it was released with.
         pub(crate) mod released {
             use super::values::released::Overflow;
             use super::*;
 
-            policy_struct! { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ }
+            policy_struct! { pub struct { $( $(#[doc = $doc])+ $variant, $field: $type = $default; )+ } }
         }
 
         /// The name of a field.

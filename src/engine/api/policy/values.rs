@@ -33,7 +33,7 @@ impl Value for QueueOrder {
 
 /// What is done when a queue has no room for a new job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Overflow {
+pub(crate) enum Overflow {
     /// The producer gets an error.
     #[default]
     Reject,
