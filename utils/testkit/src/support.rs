@@ -1,9 +1,12 @@
 //! Real servers for tests: started on a free port in a directory of their own, killed when dropped.
 
+use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream, UdpSocket};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -116,22 +119,52 @@ impl Drop for Server {
 /// A port of the loopback interface that is free, and so is the one 10000 above it for other nodes.
 ///
 /// Both lie below those that the system gives to whoever connects, or asks for any: of these one that is free now may be
-/// somebody's before the server has it, if many tests run. No process is given a port twice.
+/// somebody's before the server has it, if many tests run. Ports come from blocks that no other test process uses meanwhile.
 pub fn free_port() -> u16 {
-    const FIRST: u32 = 10_000;
-    const COUNT: u32 = 12_000;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
+    static BLOCKS: Mutex<PortBlocks> = Mutex::new(PortBlocks { claims: VecDeque::new(), unused: 0..0 });
     // A child that another thread is just starting has a copy of the socket, which would go on listening after the drop.
     let stop_listening = |probe: TcpListener| drop(SockRef::from(&probe).shutdown(Shutdown::Both));
-    let is_free =
-        |port: u32| TcpListener::bind((Ipv4Addr::LOCALHOST, port as u16)).map(stop_listening).is_ok();
+    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(stop_listening).is_ok();
     loop {
-        // Each process begins elsewhere.
-        let number = std::process::id().wrapping_mul(7919).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = FIRST + number % COUNT;
+        let port = BLOCKS.lock().expect("no thread panics with the lock").next();
         if is_free(port) && is_free(port + 10_000) {
-            return port as u16;
+            return port;
         }
+    }
+}
+
+/// The blocks of ports that this process has claimed, each by a UDP socket on its first port.
+struct PortBlocks {
+    claims: VecDeque<UdpSocket>,
+    unused: Range<u16>,
+}
+
+impl PortBlocks {
+    /// No client port is another node's bus port.
+    const PORTS: Range<u16> = 12_000..22_000;
+    const LEN: u16 = 50;
+    /// The oldest block is released when there are more, so that other processes find some.
+    const MOST: usize = 40;
+
+    fn next(&mut self) -> u16 {
+        let Range { start, end } = PortBlocks::PORTS;
+        let mut first = self.unused.end;
+        if first == 0 {
+            first = start
+                + (std::process::id() % u32::from((end - start) / PortBlocks::LEN)) as u16 * PortBlocks::LEN;
+        }
+        while self.unused.is_empty() {
+            first = if first < end { first } else { start };
+            if let Ok(claim) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) {
+                self.claims.push_back(claim);
+                self.unused = first..first + PortBlocks::LEN;
+            }
+            first += PortBlocks::LEN;
+        }
+        if self.claims.len() > PortBlocks::MOST {
+            self.claims.pop_front();
+        }
+        self.unused.next().expect("the block is not empty")
     }
 }
 
