@@ -11,13 +11,14 @@
 //! * `target`, `side`, `control`: the servers, and the commands besides the load.
 //! * `process`: the operating system's figures of the server process. `statistics`, `report`, `progress`: results of a run.
 //! * `results`, `summary`, `compare`, `chart`: files of results, their medians, differences and pictures.
-//! * `null`: a server that answers +OK to everything, the floor under all numbers.
+//! * `baseline`, `fifo`: a server that answers +OK to everything and a bare FIFO, the floors under all numbers.
 //!
 //! One thread. Invariants: in a closed load no more than connections × window requests are in flight; a reply that
 //! is an error ends the program with its text; a server that was measured has no job of ours left, unless a run
 //! failed.
 
 mod backlog;
+mod baseline;
 mod blocked;
 mod bodies;
 mod chart;
@@ -25,11 +26,11 @@ mod compare;
 mod control;
 mod endpoint;
 mod fault;
+mod fifo;
 mod job_options;
 mod latency;
 mod link;
 mod load;
-mod null;
 mod options;
 mod peer;
 mod process;
@@ -63,8 +64,9 @@ const FAILED: u8 = 1;
 pub fn run() -> ExitCode {
     let options = Options::parse();
     let wrong = |kind, text: &str| Options::command().error(kind, text).exit();
-    let outcome = match (options.null, &options.action) {
-        (Some(port), None) => null::serve(port).map_err(Fault::Io),
+    let outcome = match (options.null.or(options.fifo), &options.action) {
+        (Some(port), None) if options.fifo.is_some() => baseline::serve(port, fifo::Fifo::default()).map_err(Fault::Io),
+        (Some(port), None) => baseline::serve(port, baseline::Null).map_err(Fault::Io),
         (None, Some(Action::Compare { before, after })) => compare::run(before, after),
         (None, Some(Action::Summary { files, svg, across })) => {
             summary::run(files, svg.as_deref(), across.as_deref())

@@ -116,6 +116,10 @@ pub(super) struct Options {
     #[arg(long, value_name = "PORT", exclusive = true)]
     pub(super) null: Option<u16>,
 
+    /// Run a baseline server that only keeps bodies in a ring
+    #[arg(long, value_name = "PORT", exclusive = true)]
+    pub(super) fifo: Option<u16>,
+
     /// Server to measure
     #[arg(long, global = true, value_name = "HOST", default_value = "127.0.0.1")]
     pub(super) host: String,
@@ -266,6 +270,8 @@ impl Options {
             Some(format!("{peer} is measured with a single queue"))
         } else if needs_jobs && self.peer == Peer::Null {
             Some("the null server has no jobs to wait for".to_string())
+        } else if needs_jobs && self.peer == Peer::Fifo {
+            Some("the bare FIFO lets no worker wait".to_string())
         } else if needs_jobs && batched {
             Some("consumers that wait take jobs one by one".to_string())
         } else if matches!(workload, Workload::Latency { .. })

@@ -29,6 +29,8 @@ pub(super) enum Peer {
     Nats,
     /// The baseline server of --null
     Null,
+    /// The baseline server of --fifo
+    Fifo,
 }
 
 /// One kind of request.
@@ -58,12 +60,13 @@ impl Peer {
             Peer::Beanstalkd => "beanstalkd",
             Peer::Nats => "nats",
             Peer::Null => "null",
+            Peer::Fifo => "fifo",
         }
     }
 
     pub(super) fn tongue(self) -> Tongue {
         match self {
-            Peer::Disque | Peer::RedisLists | Peer::RedisStreams | Peer::Null => Tongue::Resp,
+            Peer::Disque | Peer::RedisLists | Peer::RedisStreams | Peer::Null | Peer::Fifo => Tongue::Resp,
             Peer::Beanstalkd => Tongue::Beanstalkd,
             Peer::Nats => Tongue::Nats,
         }
@@ -71,11 +74,11 @@ impl Peer {
 
     /// Whether a request can be for several jobs, as many as the user says.
     pub(super) fn takes_batches(self) -> bool {
-        matches!(self, Peer::Disque | Peer::RedisStreams | Peer::Null)
+        matches!(self, Peer::Disque | Peer::RedisStreams | Peer::Null | Peer::Fifo)
     }
 
     /// Whether a connection can go from queue to queue without further requests.
     pub(super) fn takes_queues(self) -> bool {
-        self.tongue() == Tongue::Resp
+        self.tongue() == Tongue::Resp && self != Peer::Fifo
     }
 }

@@ -12,7 +12,7 @@ use super::scan::Scanned;
 use super::wire::Greeting;
 
 pub(super) use nats::{CONSUMER, hello};
-pub(super) use resp::request;
+pub(super) use resp::{NO_ID, length, request, word};
 
 /// Jobs that a request of NATS waits for, one after the other. Asking anew for each is not how its clients do it.
 const NATS_WAITS_FOR: u32 = 64;
@@ -168,7 +168,7 @@ impl Speech {
         match self.peer {
             Peer::RedisLists => self.stamped || !self.bodies.are_alike(),
             Peer::Null => false,
-            Peer::Disque | Peer::RedisStreams | Peer::Beanstalkd | Peer::Nats => true,
+            Peer::Disque | Peer::Fifo | Peer::RedisStreams | Peer::Beanstalkd | Peer::Nats => true,
         }
     }
 

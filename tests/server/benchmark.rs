@@ -29,8 +29,12 @@ struct Null(Child);
 
 impl Null {
     fn start() -> (Null, u16) {
+        Null::start_as("--null")
+    }
+
+    fn start_as(kind: &str) -> (Null, u16) {
         let mut child = Command::new(env!("CARGO_BIN_EXE_disque-benchmark"))
-            .args(["--null", "0"])
+            .args([kind, "0"])
             .stdout(Stdio::piped())
             .spawn()
             .expect("the program was built");
@@ -203,6 +207,15 @@ fn error_of_the_server_ends_the_run_with_its_text() {
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(text.starts_with("disque-benchmark: the server answers with an error: OOM"), "{text}");
+}
+
+#[test]
+fn the_bare_fifo_delivers_every_job() {
+    let (_fifo, port) = Null::start_as("--fifo");
+    for batches in ["", " --get-batch 7 --ack-batch 7"] {
+        let fields = measured(port, &format!("cycle --count 1000 --peer fifo --window 7{batches}"));
+        assert_eq!((&fields["operations"], &fields["voids"]), (&3_000.into(), &0.into()));
+    }
 }
 
 #[test]

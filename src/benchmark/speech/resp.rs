@@ -11,7 +11,7 @@ use super::Speech;
 /// Consumer group, and consumer, of the streams.
 const GROUP: &[u8] = b"benchmark";
 /// Answers the null server's lack of IDs: of the length of a real one.
-const NO_ID: &[u8] = b"D-00000000-000000000000000000000000-05a1";
+pub(in super::super) const NO_ID: &[u8] = b"D-00000000-000000000000000000000000-05a1";
 
 pub(super) fn add(speech: &Speech, out: &mut Vec<u8>, queue: u32, body: &[u8]) {
     let name = speech.queues[queue as usize].as_slice();
@@ -89,7 +89,7 @@ pub(super) fn wait(speech: &Speech, out: &mut Vec<u8>, queue: u32) {
 pub(super) fn len(speech: &Speech, out: &mut Vec<u8>, queue: u32) -> usize {
     let name = speech.queues[queue as usize].as_slice();
     match speech.peer {
-        Peer::Disque => request(out, [b"QLEN", name]),
+        Peer::Disque | Peer::Fifo => request(out, [b"QLEN", name]),
         Peer::RedisLists => request(out, [b"LLEN", name]),
         Peer::RedisStreams => request(out, [b"XLEN", name]),
         _ => return 0,
@@ -127,18 +127,19 @@ fn words(out: &mut Vec<u8>, head: &[&[u8]], rest: &[&[u8]]) {
     head.iter().chain(rest).for_each(|text| word(out, text));
 }
 
-fn word(out: &mut Vec<u8>, text: &[u8]) {
+pub(in super::super) fn word(out: &mut Vec<u8>, text: &[u8]) {
     length(out, b'$', text.len());
     out.extend_from_slice(text);
     out.extend_from_slice(b"\r\n");
 }
 
 /// Lengths are short, and formatting them through `fmt` would be half the cost of a request.
-fn length(out: &mut Vec<u8>, kind: u8, length: usize) {
+pub(in super::super) fn length(out: &mut Vec<u8>, kind: u8, length: usize) {
     let digit = |number: usize| b'0' + number as u8;
     match length {
         0..=9 => out.extend_from_slice(&[kind, digit(length), b'\r', b'\n']),
         10..=99 => out.extend_from_slice(&[kind, digit(length / 10), digit(length % 10), b'\r', b'\n']),
+        100..=999 => out.extend_from_slice(&[kind, digit(length / 100), digit(length / 10 % 10), digit(length % 10), b'\r', b'\n']),
         _ => write!(out, "{}{length}\r\n", char::from(kind)).expect("memory takes all that is written"),
     }
 }

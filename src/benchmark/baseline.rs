@@ -1,4 +1,5 @@
-//! A server that answers +OK to every command. It shows the least possible cost of protocol, kernel and load.
+//! The event loop of the baseline servers, and the one that answers +OK to every command: the least possible cost of protocol,
+//! kernel and load.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -16,6 +17,22 @@ const SCRATCH_LEN: usize = 256 * 1024;
 /// Events taken from the system at once.
 const EVENTS: usize = 1024;
 
+/// What a baseline server does with requests.
+pub(super) trait Service {
+    /// Answers the complete requests at the start of the bytes, and returns their length.
+    fn answer(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> io::Result<usize>;
+}
+
+pub(super) struct Null;
+
+impl Service for Null {
+    fn answer(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> io::Result<usize> {
+        let (commands, complete) = commands(bytes)?;
+        (0..commands).for_each(|_| out.extend_from_slice(ANSWER));
+        Ok(complete)
+    }
+}
+
 struct Client {
     stream: TcpStream,
     /// The start of a command whose end has not come.
@@ -24,7 +41,7 @@ struct Client {
 }
 
 /// Serves until the process is killed. Port 0 takes a free one; the first line of output tells which.
-pub(super) fn serve(port: u16) -> io::Result<()> {
+pub(super) fn serve(port: u16, mut service: impl Service) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
     poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
@@ -45,7 +62,7 @@ pub(super) fn serve(port: u16) -> io::Result<()> {
                     next += 1;
                 }
             } else if let Some(client) = clients.get_mut(&event.token().0)
-                && client.answer(&mut scratch).is_err()
+                && client.answer(&mut service, &mut scratch).is_err()
             {
                 // Whatever went wrong with it, a client that cannot be served is a client that has gone.
                 clients.remove(&event.token().0);
@@ -67,7 +84,7 @@ fn accept(listener: &TcpListener) -> io::Result<Option<TcpStream>> {
 
 impl Client {
     /// Reads all there is and answers it.
-    fn answer(&mut self, scratch: &mut Vec<u8>) -> io::Result<()> {
+    fn answer(&mut self, service: &mut impl Service, scratch: &mut Vec<u8>) -> io::Result<()> {
         loop {
             let kept = self.partial.len();
             if kept >= scratch.len() / 2 {
@@ -82,11 +99,8 @@ impl Client {
             scratch[..kept].copy_from_slice(&self.partial);
             self.partial.clear();
             let bytes = &scratch[..kept + len];
-            let (commands, complete) = commands(bytes)?;
+            let complete = service.answer(bytes, &mut self.output)?;
             self.partial.extend_from_slice(&bytes[complete..]);
-            for _ in 0..commands {
-                self.output.extend_from_slice(ANSWER);
-            }
             // A short read has emptied the socket: what comes later is an event of its own.
             if kept + len < scratch.len() {
                 return self.send();
