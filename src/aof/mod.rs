@@ -15,6 +15,7 @@
 
 mod chain;
 mod frame;
+pub(crate) mod group;
 mod journal;
 mod layer;
 mod load;

@@ -8,6 +8,7 @@
 //! The record is an `End`, which all releases skip in a log.
 
 use super::frame::{Framer, HEADER_LEN};
+use super::group;
 use super::layer::{FileLayer, write_all};
 use super::record::Record;
 
@@ -36,7 +37,11 @@ impl Overlap {
     /// If the record at this place of a log is a mark that was not cleared: how long the log before must be.
     pub(super) fn needed_len(at: u64, record: &Record<'_>) -> Option<u64> {
         match record {
-            Record::End { records } if at == HEADER_LEN as u64 && *records > 0 => Some(*records),
+            Record::End { records }
+                if at == HEADER_LEN as u64 && *records > 0 && !group::is_mark(*records) =>
+            {
+                Some(*records)
+            }
             _ => None,
         }
     }

@@ -15,6 +15,7 @@ use std::fmt;
 use std::io;
 
 use super::frame::{FRAME_HEADER_LEN, FileHeader, FrameHeader, HEADER_LEN, HeaderError};
+use super::group;
 use super::owner::OwnerRecord;
 use super::rc1::{Rc1, Rc1Error};
 use super::record::Record;
@@ -195,7 +196,11 @@ impl Reader {
                     if let Some(from) = self.damage.take() {
                         return Next::Damaged { at: from, len: at - from };
                     }
-                    return self.record(header);
+                    if !group::is_incomplete(salt, at, header, self.window.rest()) {
+                        return self.record(header);
+                    }
+                    let tail = self.window.end_offset() - at;
+                    return if self.window.ended() { Next::End { at, tail } } else { Next::NeedMore };
                 }
                 // A header that was reached frame by frame can be trusted. One that was found by searching is,
                 // once in 16 million, none: its length must not make us skip anything.

@@ -197,8 +197,8 @@ const ACKED: u8 = 4;
 const FORGOTTEN: u8 = 5;
 const PAUSE: u8 = 6;
 const FLUSHED: u8 = 7;
-const END: u8 = 8;
-const SLOTS: u8 = 9;
+pub(super) const END: u8 = 8;
+pub(super) const SLOTS: u8 = 9;
 const JOB_WITH_EXTRAS: u8 = 10;
 const TRACE: u8 = 11;
 

@@ -125,6 +125,38 @@ fn a_record_that_was_not_written_to_its_end_is_the_end_wherever_it_was_cut() {
 }
 
 #[test]
+fn a_group_that_was_not_written_to_its_end_is_cut_off_whole() {
+    let records = [jobs(1), vec![group::mark(3)], jobs(3)].concat();
+    let (bytes, places) = file(&records);
+    for piece in [1, 100, bytes.len()] {
+        assert_eq!(read(&bytes, piece).unwrap().places(), places[..5]);
+        for len in places[1]..places[5] {
+            let reading = read(&bytes[..len as usize], piece).unwrap();
+            assert_eq!((reading.places(), reading.end), (vec![places[0]], (places[1], len - places[1])));
+        }
+    }
+    let zeroed = [&bytes[..places[3] as usize], &[0; 5000]].concat();
+    assert_eq!(read_whole(&zeroed).places(), places[..1]);
+}
+
+#[test]
+fn damage_in_a_group_costs_its_record_only() {
+    let (bytes, places) = file(&[vec![group::mark(3)], jobs(3)].concat());
+    for at in places[0]..places[4] {
+        let mut bytes = bytes.clone();
+        bytes[at as usize] ^= 1;
+        assert_eq!(read_whole(&bytes).records.len(), 3, "offset {at}");
+    }
+}
+
+#[test]
+fn what_an_earlier_release_wrote_behind_a_torn_group_stays() {
+    let (bytes, places) =
+        file(&[vec![group::mark(9)], jobs(1), vec![Record::Slots { key: [1, 2] }], jobs(1)].concat());
+    assert_eq!(read_whole(&bytes).places(), places[..4]);
+}
+
+#[test]
 fn zeros_and_garbage_behind_a_cut_record_are_the_end() {
     let (whole, places) = file(&jobs(3));
     let garbage: Vec<u8> = (0..5000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();

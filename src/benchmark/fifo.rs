@@ -82,7 +82,9 @@ fn request<'a>(bytes: &'a [u8], words: &mut Vec<&'a [u8]>) -> io::Result<Option<
 fn header(bytes: &[u8], kind: u8) -> io::Result<Option<(usize, &[u8])>> {
     let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
     match &bytes[..end] {
-        [first, digits @ .., b'\r'] if *first == kind => number(digits).map(|len| Some((len, &bytes[end + 1..]))),
+        [first, digits @ .., b'\r'] if *first == kind => {
+            number(digits).map(|len| Some((len, &bytes[end + 1..])))
+        }
         _ => None,
     }
     .ok_or_else(|| io::ErrorKind::InvalidData.into())

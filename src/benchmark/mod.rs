@@ -65,7 +65,9 @@ pub fn run() -> ExitCode {
     let options = Options::parse();
     let wrong = |kind, text: &str| Options::command().error(kind, text).exit();
     let outcome = match (options.null.or(options.fifo), &options.action) {
-        (Some(port), None) if options.fifo.is_some() => baseline::serve(port, fifo::Fifo::default()).map_err(Fault::Io),
+        (Some(port), None) if options.fifo.is_some() => {
+            baseline::serve(port, fifo::Fifo::default()).map_err(Fault::Io)
+        }
         (Some(port), None) => baseline::serve(port, baseline::Null).map_err(Fault::Io),
         (None, Some(Action::Compare { before, after })) => compare::run(before, after),
         (None, Some(Action::Summary { files, svg, across })) => {

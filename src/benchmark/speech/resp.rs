@@ -139,7 +139,14 @@ pub(in super::super) fn length(out: &mut Vec<u8>, kind: u8, length: usize) {
     match length {
         0..=9 => out.extend_from_slice(&[kind, digit(length), b'\r', b'\n']),
         10..=99 => out.extend_from_slice(&[kind, digit(length / 10), digit(length % 10), b'\r', b'\n']),
-        100..=999 => out.extend_from_slice(&[kind, digit(length / 100), digit(length / 10 % 10), digit(length % 10), b'\r', b'\n']),
+        100..=999 => out.extend_from_slice(&[
+            kind,
+            digit(length / 100),
+            digit(length / 10 % 10),
+            digit(length % 10),
+            b'\r',
+            b'\n',
+        ]),
         _ => write!(out, "{}{length}\r\n", char::from(kind)).expect("memory takes all that is written"),
     }
 }

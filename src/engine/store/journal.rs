@@ -5,6 +5,7 @@
 //! one exception: the delivery of a job that may be delivered again does not wait, since forgetting it does no harm.
 //!
 //! A job gets its first record when it has its copies. Its expiry needs none, since the first record tells when it expires.
+//! The records of a step with several new jobs form a group, so that a crash leaves no part of a batch.
 
 use std::borrow::Cow;
 
@@ -175,8 +176,14 @@ impl Store {
     #[inline(never)]
     fn append_changes(&mut self, out: &mut Effects) {
         let mut changed = std::mem::take(&mut self.journal.changed);
+        let is_logged = |index| self.jobs.get(index).is_some_and(|job| job.phase != Phase::Replicating);
+        let mut new = changed.iter().filter(|(index, change)| *change == Change::New && is_logged(*index));
+        let group = (changed.len() > 1 && new.nth(1).is_some()).then(|| self.journal.log.begin_group());
         for (index, change) in changed.drain(..) {
             self.remember_job(index, change);
+        }
+        if let Some(start) = group {
+            self.journal.log.end_group(start);
         }
         self.journal.changed = changed;
         out.append(&mut self.journal.log);

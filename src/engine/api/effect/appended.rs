@@ -1,7 +1,7 @@
 //! The records of a step, and what its output waits for.
 
 use super::{Effects, Hold};
-use crate::aof::{OwnerRecord, Record};
+use crate::aof::{OwnerRecord, Record, group};
 
 /// Records for the append-only file, encoded.
 #[derive(Debug, Default)]
@@ -11,6 +11,13 @@ pub(crate) struct Appended {
     pub(super) hold: Hold,
     /// The greatest among the records that are waited for.
     pub(super) weight: Weight,
+}
+
+/// Where the mark of a group is, and how many records there are with it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GroupStart {
+    at: usize,
+    records: usize,
 }
 
 impl Appended {
@@ -27,6 +34,19 @@ impl Appended {
         record.encode(&mut self.bytes);
         self.records.push((OwnerRecord::KIND, (self.bytes.len() - before) as u32));
         self.hold(hold);
+    }
+
+    /// The records up to `end_group` are loaded all or none.
+    pub(crate) fn begin_group(&mut self) -> GroupStart {
+        let at = self.bytes.len();
+        self.add(&group::mark(0), Hold::No);
+        GroupStart { at, records: self.records.len() }
+    }
+
+    pub(crate) fn end_group(&mut self, start: GroupStart) {
+        let mut mark = Vec::new();
+        group::mark(self.records.len() - start.records).encode(&mut mark);
+        self.bytes[start.at..][..mark.len()].copy_from_slice(&mark);
     }
 
     pub(crate) fn hold(&mut self, hold: Hold) {
