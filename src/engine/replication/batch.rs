@@ -218,6 +218,9 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let first = jobs.first().and_then(|id| store.jobs.find(id));
+        if first.is_none() {
+            self.batch_parts.withdraw_again(store, sender, jobs, out);
+        }
         let batch = first.and_then(|index| self.pending.batch_of(index));
         let whole = batch.and_then(|number| {
             let batch = self.batches.by_number.get(&number)?;

@@ -79,6 +79,21 @@ impl BatchParts {
         store.rt.work_by(until);
     }
 
+    /// A node has confirmed these jobs. If they are withdrawn, they reached it after the withdrawal, on an older link.
+    pub(super) fn withdraw_again(
+        &self,
+        store: &mut Store,
+        node: NodeIndex,
+        jobs: &[JobId],
+        out: &mut Effects,
+    ) {
+        let is_same =
+            |message: &&Message<'_>| matches!(message, Message::Withdrawn { job, .. } if jobs.contains(job));
+        if let Some(message) = self.withdrawn.iter().map(|withdrawal| &withdrawal.message).find(is_same) {
+            store.send_if_supported(NodeSet::only(node), message, out);
+        }
+    }
+
     /// A node answers on a new link, and may have missed withdrawals.
     pub(super) fn repeat_withdrawals(&self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
         let to = NodeSet::only(node).intersection(store.nodes.those_with(Features::EXTENSIONS));
