@@ -17,7 +17,7 @@ use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::DEAD_SUFFIX;
-use crate::engine::store::job::Job;
+use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
@@ -236,7 +236,8 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     let mut extras = store.jobs.extras(job).for_another_job();
     extras.set(DEAD_LETTER, &metadata);
     [DIED_IN, FIRST_TTL, STAYED].into_iter().for_each(|tag| extras.remove(tag));
-    if store.jobs.extras(job).get(STAYS).is_some() {
+    let is_bound_in_topic = job.flags.contains(JobFlags::BOUND) && store.policy(job.queue).is_topic();
+    if is_bound_in_topic || store.jobs.extras(job).get(STAYS).is_some() {
         extras.set(STAYED, b"");
     }
     let ttl = job.expires_at.since(job.ctime.millis() + store.first_delay(index));

@@ -235,6 +235,8 @@ impl JobFlags {
     pub(crate) const DELIVERED: JobFlags = JobFlags(4);
     /// Nobody waits for the job at the node that adds it. The copy that the coordinator of its queue gets says so.
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
+    /// The job was made by a fan-out, so it stays in its queue if that turns out to be a topic.
+    pub(crate) const BOUND: JobFlags = JobFlags(1 << 7);
 
     /// Of an ended job: legacy nodes are told that a worker has done it, or that it was fanned out.
     pub(crate) const DONE: JobFlags = JobFlags(1 << 8);
@@ -331,15 +333,15 @@ pub(crate) mod tests {
 
     #[test]
     fn flags_without_a_name_are_sent_on_but_not_what_is_noted_here() {
-        let mut flags = JobFlags::from_wire(0x80);
+        let mut flags = JobFlags::from_wire(0x40);
         flags.insert(JobFlags::ANNOUNCED);
         assert!(flags.contains(JobFlags::ANNOUNCED) && !flags.contains(JobFlags::DELIVERED));
         flags.insert(JobFlags::DELIVERED);
         flags.insert(JobFlags::DONE);
         flags.set_tries(3);
-        assert_eq!((flags.to_wire(), flags.tries()), (0x81, 3));
+        assert_eq!((flags.to_wire(), flags.tries()), (0x41, 3));
         flags.set_tries(200);
         assert_eq!(flags.tries(), JobFlags::MAX_TRIES);
-        assert!(flags.contains(JobFlags::DONE) && flags.contains(JobFlags::from_wire(0x85)));
+        assert!(flags.contains(JobFlags::DONE) && flags.contains(JobFlags::from_wire(0x45)));
     }
 }

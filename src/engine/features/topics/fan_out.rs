@@ -28,7 +28,7 @@ use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
-use crate::engine::store::job::Job;
+use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::job_scan::JobScan;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::Due;
@@ -218,6 +218,7 @@ fn make_bound_jobs(
             store.drop_record(child);
             continue;
         }
+        store.jobs[child].flags.insert(JobFlags::BOUND);
         store.confirm_replicas(child, confirmed.intersection(store.jobs[child].holders()));
         jobs.push(child);
     }
@@ -235,7 +236,8 @@ fn prefetch(store: &Store, targets: &[Target<'_>]) {
 
 /// Whether the job was added to its queue when that was a topic already, at a node that did not know.
 pub(crate) fn has_missed_binding(store: &Store, job: &Job) -> bool {
-    if job.phase == Phase::Ended || !store.policy(job.queue).is_topic() {
+    if job.phase == Phase::Ended || !store.policy(job.queue).is_topic() || job.flags.contains(JobFlags::BOUND)
+    {
         return false;
     }
     let (extras, name) = (store.jobs.extras(job), store.queues.name(job.queue));
