@@ -52,18 +52,18 @@ pub(super) fn add_targets(
     if !policy.is_topic() || job.extras.get(STAYS).is_some() {
         return Ok(None);
     }
-    if !may_fan_out(store, job, origin, content)? {
-        return Ok(None);
-    }
     // A status check that is redriven or replayed is still one.
     let is_check = matches!(origin, Origin::Move | Origin::Replay) && is_derived(&job.extras);
-    let origin = if is_check { Origin::StatusCheck } else { origin };
-    await_body(store, job.queue, origin, content)?;
-    let lists = bound_queues(store, job, origin, content);
-    if lists.is_empty() {
+    let (asked_as, origin) = (origin, if is_check { Origin::StatusCheck } else { origin });
+    if followed_bindings(store, job.queue, origin).next().is_none() {
         job.extras.set(STAYS, b"");
         return Ok(None);
     }
+    if !may_fan_out(store, job, asked_as, content)? {
+        return Ok(None);
+    }
+    await_body(store, job.queue, origin, content)?;
+    let lists = bound_queues(store, job, origin, content);
     let is_at_most_once = terms.retry.is_zero();
     if is_at_most_once && matches!(origin, Origin::Client | Origin::Replacement | Origin::Replay) {
         return Err(Refusal::TopicAtMostOnce);
@@ -170,9 +170,19 @@ fn bound_queues<'a>(
         Content::Own | Content::Source(_) => JsonBody::new(job.body.bytes()),
         Content::Batch => JsonBody::unknown(),
     };
-    let bindings = store.queues.policies.bindings(job.queue);
-    let followed = bindings.filter(|all| all.any().is_some_and(|one| origin.follows(one, job.queue)));
-    followed.map(|bindings| bindings.queues_for(&job.extras, &body)).collect()
+    followed_bindings(store, job.queue, origin)
+        .map(|bindings| bindings.queues_for(&job.extras, &body))
+        .collect()
+}
+
+/// The topic's own bindings and those of each pattern, as far as they apply to a job of this origin.
+fn followed_bindings<'a>(
+    store: &'a Store,
+    topic: &'a [u8],
+    origin: Origin,
+) -> impl Iterator<Item = &'a Bindings> {
+    let bindings = store.queues.policies.bindings(topic);
+    bindings.filter(move |all| all.any().is_some_and(|one| origin.follows(one, topic)))
 }
 
 /// The queues that a dead letter or status check may list only because its body was on disk when it entered its topic.
@@ -185,9 +195,7 @@ pub(crate) fn unwanted_by(store: &Store, job: &Job) -> Option<BTreeSet<Box<[u8]>
     }
     let body = store.body_for_filters(job)?.unwrap_or_else(|_| JsonBody::unknown());
     let queues_for = |body: &JsonBody<'_>| -> BTreeSet<&[u8]> {
-        let bindings = store.queues.policies.bindings(topic);
-        let followed =
-            bindings.filter(|all| all.any().is_some_and(|one| Origin::DeadLetter.follows(one, topic)));
+        let followed = followed_bindings(store, topic, Origin::DeadLetter);
         followed.flat_map(|bindings| bindings.queues_for(extras, body)).collect()
     };
     Some(
