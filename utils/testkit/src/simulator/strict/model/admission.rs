@@ -75,8 +75,17 @@ impl<'a> Model<'a> {
             "MISCONF" => had(&[Kind::DiskFull]),
             // The shortest timeout is less than a few round trips and fsyncs.
             "NOREPL" => {
+                // "Requests for one key take turns, which counts towards their timeout."
+                let is_ahead = |other: &&Family<'_>| {
+                    (other.queue, other.option("DEDUP")) == (family.queue, family.option("DEDUP"))
+                        && other.has("DEDUP")
+                        && other.id.is_some()
+                        && (from..=to).contains(&other.finished)
+                };
+                let turn =
+                    self.families.iter().filter(is_ahead).map(|other| other.finished).fold(from, u64::max);
                 !self.timeline.is_quiet(from, to)
-                    || to < from + PROPAGATION
+                    || to < turn + PROPAGATION
                     || error.contains("job removed")
                     // Without `bcast`, PAUSE resumes a queue at one node, and the others still refuse replicas.
                     || policy("pause").may_be(&["in", "all"])

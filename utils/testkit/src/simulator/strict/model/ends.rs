@@ -106,7 +106,16 @@ impl<'a> Model<'a> {
     /// Why the job may be over at time `at`.
     pub(super) fn end_of(&self, job: &Tracked<'a>, at: u64) -> Option<&'static str> {
         let named = |names| job.effective(names).any(|call| call.sent <= at);
-        let arrived = |queue: &str, from| self.has_arrived(job.family, queue, (from, at), Some(job));
+        // Dead letters "are never dead-lettered again", also those that a topic passes on before any node has shown them.
+        let arrived = |queue: &str, from| {
+            let routes = self.policies.routes(queue, &job.attributes, from, at);
+            let is_settled = |queue: &&str| {
+                self.has_landed(job.family, queue, (from, at), Some(job))
+                    || self.drops_letters(queue, from, at)
+            };
+            self.has_arrived(job.family, queue, (from, at), Some(job))
+                || (routes.may_be_topic && routes.must.iter().all(is_settled))
+        };
         let is_dead =
             |since| self.dead_queues(&job.queue, since, at).iter().any(|queue| arrived(queue, since));
         Some(match () {
@@ -161,6 +170,14 @@ impl<'a> Model<'a> {
         };
         if job.origins.iter().any(|entry| entry.fanned_out) && self.members(job.family).any(is_undone) {
             return Some("replaced before its fan-out was recorded");
+        }
+        // A successor counts once it has its replicas. Its source is kept until then, or until the successor's TTL is over.
+        let mut sources = job.origins.iter().filter_map(|entry| entry.source);
+        if !job.was_queued()
+            && self.timeline.data_losses(job.holders(gone), job.born(), gone) > 0
+            && sources.any(|source| self.jobs[source].gone() >= job.expires)
+        {
+            return Some("expired before it had its replicas");
         }
         let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
         (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))
@@ -222,9 +239,7 @@ impl<'a> Model<'a> {
         // A dead letter does not die again, so `overflow dead` drops it.
         let is_letter = source.is_some_and(|source| source.dead_from.is_some());
         is_in(queue)
-            || (is_letter
-                && self.has_own_limit(queue, from, to)
-                && self.may_overflow(queue, from, to, &["dead"]))
+            || (is_letter && self.drops_letters(queue, from, to))
             || (limits_apply
                 && self.may_overflow(queue, from, to, &["drop-oldest", "drop-newest", "drop-expiring"]))
             || (limits_apply
@@ -234,6 +249,10 @@ impl<'a> Model<'a> {
                     .iter()
                     .any(|queue| is_in(queue) || has_fanned_out(queue)))
             || self.is_purged(queue, family, from, to)
+    }
+
+    fn drops_letters(&self, queue: &str, from: u64, to: u64) -> bool {
+        self.has_own_limit(queue, from, to) && self.may_overflow(queue, from, to, &["dead"])
     }
 
     fn meets_twin(&self, job: &Tracked<'a>) -> bool {
@@ -474,13 +493,25 @@ impl<'a> Model<'a> {
     /// A prepared job takes its key at the commit, unless another job, or that job's window, has it then.
     fn is_discarded_at_commit(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
-        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.is_root();
+        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.may_be_root();
+        // "A key or a schedule's time has one job", so of the jobs of two sides only one is committed.
+        let is_committed = |other: &Tracked<'a>| other.effective(&["ENQUEUE"]).any(|call| call.sent <= at);
+        let is_rival =
+            |other: &Tracked<'a>| other.index != job.index && other.may_be_root() && is_committed(other);
+        if family.source == Source::Schedule
+            && family.has("PREPARED")
+            && !job.was_queued()
+            && is_committed(job)
+            && self.members(job.family).any(|other| is_rival(other) && other.gone() > at)
+        {
+            return true;
+        }
         // "No delivery after [an end] ... once [the partition] ends": a holder that has missed the discard can queue the job.
         let is_keyed =
             is_keyed && (!job.was_queued() || self.timeline.has_fault(job.holders(at), job.born(), at));
         let had_key = |index: usize, commit: &Call| {
             let other = &self.families[index];
-            let roots = || self.members(index).filter(|job| job.is_root());
+            let roots = || self.members(index).filter(|job| job.may_be_root());
             let from = match other.has("PREPARED") {
                 true => roots().flat_map(|job| job.effective(&["ENQUEUE"])).map(|call| call.sent).min(),
                 false => Some(other.sent).filter(|_| !other.jobs.is_empty() || other.id.is_some()),

@@ -46,6 +46,11 @@ impl Tracked<'_> {
         self.is_first_hand() && self.origins.iter().all(|entry| !entry.fanned_out)
     }
 
+    /// The same where a topic is bound to itself, and the job may be either.
+    pub(super) fn may_be_root(&self) -> bool {
+        self.is_first_hand() && self.origins.iter().any(|entry| !entry.fanned_out)
+    }
+
     /// The earliest time at which it may have been admitted.
     pub(super) fn admitted(&self) -> u64 {
         let from = self.origins.iter().map(|entry| entry.from).min().unwrap_or(0);
@@ -212,8 +217,9 @@ impl<'a> Model<'a> {
         let is_successor = |next: &Tracked<'_>| {
             let is_later = next.index > job.index && next.born() <= by.min(job.gone()).saturating_add(SECOND);
             // With one replica the successor fans out before any node has shown it.
-            let is_bound =
-                job.replicate == 1 && routes.may.contains(next.queue.as_str()) && next.born() == job.gone();
+            let is_bound = job.replicate == 1
+                && routes.may.contains(next.queue.as_str())
+                && (next.born()..=next.born() + SKEW).contains(&job.gone());
             is_later && (is_bound || (next.queue == job.queue && next.id != job.id && !next.was_queued()))
         };
         let may_wait = self.may_wait_for_room(job);

@@ -185,7 +185,12 @@ impl<'a> Model<'a> {
                         .origins
                         .iter()
                         .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
-                    (job.attribute("prepared-job").is_some() || is_bound_letter)
+                    // "A dead letter created while holders are down lacks replicas until they return", and a purge has taken
+                    // those of its source.
+                    let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
+                    let lost_its_source = job.dead_from.is_some()
+                        && sources.any(|source| self.is_purged(&source.queue, index, source.created, at));
+                    (job.attribute("prepared-job").is_some() || is_bound_letter || lost_its_source)
                         && !self.timeline.is_quiet(job.born(), job.born())
                 }) =>
             {
