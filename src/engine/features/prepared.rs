@@ -113,6 +113,9 @@ pub(crate) fn check_on_prepared(
     let (question, next_at) = last_due(job.ctime.millis(), first, store.rt.now);
     // Nobody could answer the questions that were due while this node was down, or that its clock has skipped.
     let asked = u32::from(job.additional_deliveries);
+    // A timer that a former owner set can fire early by this node's clock, when the question before is still the last one due.
+    let question =
+        question.filter(|question| question.number >= asked || next_at > store.rt.now + Millis(1000));
     if question.is_some_and(|question| question.number.min(asked) >= MOST_QUESTIONS) {
         replicator.end_known(store, index, EndReason::Unanswered, out);
         return;
