@@ -3,7 +3,7 @@
 use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
-use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
+use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
 use super::super::history::{Call, Reply, duration, ms};
 use super::super::scenario::Nodes;
 use super::families::Source;
@@ -69,7 +69,16 @@ impl<'a> Model<'a> {
         let (family, at) = (self.family(job), delivery.at);
         // "A replica expires later than its source by the latency of the link". Holders make dead letters at different times.
         let in_transit = u64::from(job.holders(at).count_ones()) * LONGEST_LATENCY;
-        let expires = if job.dead_from.is_some() {
+        // A link that has been slow since its node started knows no lower latency.
+        let mut slow =
+            self.timeline.during(job.born(), job.born()).filter(|fault| fault.kind == Kind::Latency);
+        let was_always_slow = slow.any(|slow| {
+            let starts = |entry: &Disruption| {
+                entry.kind.is_routine() && entry.kind != Kind::Rewrite || entry.kind.is_crash()
+            };
+            slow.affects(job.holders(at)) && self.timeline.during(slow.from, job.born()).any(starts)
+        });
+        let expires = if job.dead_from.is_some() || was_always_slow {
             job.expires_last
         } else {
             job.expires_last.min(job.expires + in_transit)

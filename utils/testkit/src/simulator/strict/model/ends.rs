@@ -530,7 +530,9 @@ impl<'a> Model<'a> {
     fn is_check_resolved(&self, check: &Tracked<'a>, at: u64) -> bool {
         let about = check.origins.iter().filter(|entry| entry.origin == Origin::StatusCheck);
         about.filter_map(|entry| entry.source).map(|job| &self.jobs[job]).any(|job| {
-            job.expires <= at + SKEW || job.effective(&["ENQUEUE", "CANCEL"]).any(|call| call.sent <= at)
+            job.expires <= at + SKEW
+                || job.effective(&["ENQUEUE", "CANCEL"]).any(|call| call.sent <= at)
+                || self.is_purged(&job.queue, job.family, job.created, at)
         })
     }
 

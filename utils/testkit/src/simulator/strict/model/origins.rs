@@ -319,6 +319,13 @@ impl<'a> Model<'a> {
         allowed += usize::from(siblings().any(Tracked::is_root));
         if family.source == Source::Schedule {
             allowed *= 1 + self.effective("CRON").filter(|call| call.word(1) == "RUN").count();
+            // A job that is purged before it has its replicas is refused, and the schedule tries again.
+            let is_refused = |other: &&Tracked<'a>| {
+                !other.was_queued()
+                    && other.gone() <= job.born()
+                    && self.is_purged(&other.queue, other.family, other.created, other.gone())
+            };
+            allowed += siblings().filter(is_refused).count();
         }
         // These find their earlier job by a key, which needs all nodes to answer.
         let is_keyed =

@@ -148,6 +148,7 @@ impl<'a> Model<'a> {
         job.born() <= at + SECOND
             // A replica that a power loss revives, or that arrives late, begins another life.
             && job.between(at.max(job.born()), later).all(|sample| sample.held != 0)
+            && !(job.between(job.born(), at).any(|sample| sample.held == 0) && self.end_of(job, at).is_some())
             && !is_ending
             && !may_linger()
     }
