@@ -214,7 +214,11 @@ impl Replicator {
     /// GOTJOB: a node keeps a copy.
     pub(crate) fn got_job(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
         let Some(index) = store.jobs.find(&id) else {
-            return collect::answer_for_the_gone(store, sender, id, out);
+            // A replica can arrive after this node has restarted without the job. Its holder must not rely on this node.
+            return match store.nodes.current().contains(sender) && id.is_at_least_once() {
+                true => ownership::disown(store, sender, id, out),
+                false => collect::answer_for_the_gone(store, sender, id, out),
+            };
         };
         let job = &store.jobs[index];
         let phase = job.phase;
