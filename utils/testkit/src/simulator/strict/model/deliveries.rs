@@ -146,8 +146,9 @@ impl<'a> Model<'a> {
             self.blame("delivered-from-wrong-queue", job, delivery, &format!("for {}", call.words.join(" ")));
         }
         let may_be_bound = job.origins.is_empty() || job.origins.iter().any(|entry| entry.fanned_out);
-        // topics.md: a dead letter without room "after ten minutes is queued in the topic itself".
-        let has_waited = self.may_wait_for_room(job) && at + SKEW >= job.born() + 600 * SECOND;
+        // topics.md: a dead letter without room "is queued in the topic itself after ten minutes, or in its last eleven seconds".
+        let has_waited = self.may_wait_for_room(job)
+            && at + SKEW >= (job.born() + 600 * SECOND).min(job.expires.saturating_sub(11 * SECOND));
         if !may_be_bound
             && !has_waited
             && !self.policies.routes(queue, &job.attributes, job.admitted(), job.born()).may_stay

@@ -12,12 +12,15 @@ use super::{Model, SKEW, Tracked, matches, passes};
 impl<'a> Model<'a> {
     pub(super) fn check_ends(&self) -> BTreeMap<&'static str, u64> {
         let mut ends = BTreeMap::new();
+        let is_named = |family: &Family<'_>, names: &[&'static str]| {
+            names.iter().flat_map(|name| self.effective(name)).any(|call| family.id == Some(call.word(1)))
+        };
         for (index, family) in self.families.iter().enumerate() {
             let is_confirmed = self.is_confirmed(index);
             if is_confirmed
                 && family.jobs.is_empty()
                 // The census does not see an ASYNC job that its node is still placing elsewhere.
-                && !(family.has("ASYNC") && self.effective("DELJOB").any(|call| family.id == Some(call.word(1))))
+                && !(family.has("ASYNC") && is_named(family, &["DELJOB", "CANCEL"]))
                 && !self.has_arrived(index, family.queue, (family.sent, family.finished), None)
             {
                 let text = format!("no node ever stored the job that was added to {}", family.queue);
