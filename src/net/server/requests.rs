@@ -280,7 +280,9 @@ impl Server {
             self.connections.acting(slot).note_fetched_queues(&request);
         }
         let client = self.connections.acting(slot).block();
-        self.step_for(Some(requester), Input::Request { client, request });
+        self.effects.clear();
+        self.engine.step(self.reactor.now(), Input::Request { client, request }, &mut self.effects);
+        self.perform(Some(requester));
     }
 
     /// Runs a command that needs connections, files or the process.

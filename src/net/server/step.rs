@@ -30,14 +30,9 @@ pub(super) struct Requester {
 impl Server {
     /// Hands an input to the engine and performs the effects. No client's request is being run.
     pub(super) fn step(&mut self, input: Input<'_>) {
-        self.step_for(None, input);
-    }
-
-    #[inline]
-    pub(super) fn step_for(&mut self, requester: Option<Requester>, input: Input<'_>) {
         self.effects.clear();
         self.engine.step(self.reactor.now(), input, &mut self.effects);
-        self.perform(requester);
+        self.perform(None);
     }
 
     /// The reply to an engine request that is answered at once. It appears in neither MONITOR nor the statistics.
@@ -50,16 +45,35 @@ impl Server {
     }
 
     /// Performs the effects of the last step, in order.
+    #[inline]
     pub(super) fn perform(&mut self, requester: Option<Requester>) {
-        let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
-        let (now, port) = (reactor.now(), config.client_port());
+        let Self { reactor, engine, effects, config, connections, storage, .. } = self;
         if effects.needs_reads() {
             storage.begin_reads(effects);
         }
         let hold = storage.append(effects);
-        storage.measure_disk_after_records(engine, now);
+        storage.measure_disk_after_records(engine, reactor.now());
         let cause = Cause { requester: requester.map(|requester| requester.slot), hold };
-        let listing = requester.and_then(|requester| requester.listing);
+        match (effects.iter().as_slice(), requester.and_then(|requester| requester.listing)) {
+            ([], _) => {}
+            (
+                [
+                    Effect::Reply {
+                        client,
+                        reply: reply @ (Reply::JobId(_) | Reply::Jobs { .. } | Reply::Int(_)),
+                    },
+                ],
+                None,
+            ) => connections.reply_from_engine(*client, reply, effects, cause, config.client_port()),
+            (_, listing) => self.perform_each(cause, listing),
+        }
+    }
+
+    /// Apart from the most frequent cases, so that those do not pay for its preparations.
+    #[inline(never)]
+    fn perform_each(&mut self, cause: Cause, listing: Option<Right>) {
+        let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
+        let (now, port, hold) = (reactor.now(), config.client_port(), cause.hold);
         let (mut header, mut has_saved, mut unsaved) = (None, false, None::<String>);
         let by = Carrier::new(reactor, config);
         for effect in effects.iter() {
