@@ -67,7 +67,8 @@ impl<'a> Model<'a> {
 
     fn check_eligible(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (family, at) = (self.family(job), delivery.at);
-        // "A replica expires later than its source by the latency of the link". Holders make dead letters at different times.
+        // "A replica expires later than its source by the latency of the link". Holders make dead letters at different times,
+        // and the sides of a partition their status checks.
         let in_transit = u64::from(job.holders(at).count_ones()) * LONGEST_LATENCY;
         // A link that has been slow since its node started knows no lower latency.
         let mut slow =
@@ -78,7 +79,9 @@ impl<'a> Model<'a> {
             };
             slow.affects(job.holders(at)) && self.timeline.during(slow.from, job.born()).any(starts)
         });
-        let expires = if job.dead_from.is_some() || was_always_slow {
+        let is_split_check = job.attribute("prepared-job").is_some()
+            && self.timeline.has_fault(job.holders(at), job.born(), at);
+        let expires = if job.dead_from.is_some() || is_split_check || was_always_slow {
             job.expires_last
         } else {
             job.expires_last.min(job.expires + in_transit)

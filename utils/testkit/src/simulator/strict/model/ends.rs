@@ -501,12 +501,15 @@ impl<'a> Model<'a> {
         let is_committed = |other: &Tracked<'a>| other.effective(&["ENQUEUE"]).any(|call| call.sent <= at);
         let is_rival =
             |other: &Tracked<'a>| other.index != job.index && other.may_be_root() && is_committed(other);
-        if family.source == Source::Schedule
-            && family.has("PREPARED")
-            && !job.was_queued()
-            && is_committed(job)
-            && self.members(job.family).any(|other| is_rival(other) && other.gone() > at)
-        {
+        let has_rival = match family.source {
+            Source::Schedule => self.members(job.family).any(|other| is_rival(other) && other.gone() > at),
+            // THEN "is idempotent on any node for ten minutes", so a job has one successor.
+            Source::Chain => self.jobs.iter().any(|twin| {
+                twin.id == job.id && twin.index != job.index && twin.was_queued() && twin.born() <= at
+            }),
+            Source::Single | Source::Batch(_) => false,
+        };
+        if has_rival && family.has("PREPARED") && !job.was_queued() && is_committed(job) {
             return true;
         }
         // "No delivery after [an end] ... once [the partition] ends": a holder that has missed the discard can queue the job.

@@ -31,8 +31,15 @@ impl<'a> Model<'a> {
     /// From when to when the job waited for a worker, whether or not its node lasted.
     fn waiting_times(&self, job: &Tracked<'a>) -> Vec<(u64, u64)> {
         let mut times: Vec<(u64, u64)> = Vec::new();
-        // The census shows a stopped node as it was when it stopped.
-        let is_queued = |sample: &&Sample| sample.queued & !self.timeline.stopped(sample.at) != 0;
+        // The census shows a stopped node as it was when it stopped, and a frozen one with jobs that others have delivered since.
+        let outdated = |at| {
+            let frozen = self.timeline.during(at, at).filter(|entry| entry.kind == Kind::Stall);
+            let has_missed = |entry: &&Disruption| {
+                job.deliveries.iter().any(|delivery| (entry.from..=at).contains(&delivery.at))
+            };
+            frozen.filter(has_missed).fold(self.timeline.stopped(at), |nodes, entry| nodes | 1 << entry.node)
+        };
+        let is_queued = |sample: &&Sample| sample.queued & !outdated(sample.at) != 0;
         for from in job.samples.iter().filter(is_queued).map(|sample| sample.at) {
             if times.last().is_some_and(|(_, to)| from <= *to) {
                 continue;
