@@ -17,15 +17,18 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import servers
 
 from .client import Client, ScenarioError
 
-__all__ = ["SCENARIOS", "Client", "Run", "Sample", "ScenarioError", "scenario", "wait_until"]
+__all__ = ["EMPTY_FILE", "SCENARIOS", "Client", "Run", "Sample", "ScenarioError", "scenario", "wait_until"]
 
 PATIENCE_SECONDS = 300
+# Among the options of a scenario, this stands for the path of a new, empty file.
+EMPTY_FILE = "EMPTY_FILE"
 
 
 @dataclass
@@ -112,7 +115,9 @@ class Scenario:
     def run(self, server: str, n: int) -> list[Sample]:
         with tempfile.TemporaryDirectory() as programs:
             os.symlink(os.path.abspath(server), os.path.join(programs, "disque-server"))
-            options = ["--maxmemory", "8gb", *self.options]
+            empty = Path(programs, "empty")
+            empty.touch()
+            options = ["--maxmemory", "8gb", *(str(empty) if word == EMPTY_FILE else word for word in self.options)]
             with (
                 servers.started(*[programs] * self.nodes, options=options) as nodes,
                 contextlib.closing(Run(n, nodes)) as run,

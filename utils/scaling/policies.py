@@ -1,6 +1,6 @@
 """Policies, bindings and purges, and the files that store them."""
 
-from .frame import Run, scenario, wait_until
+from .frame import EMPTY_FILE, Run, scenario, wait_until
 
 CHANGES = 100
 JOBS = 20_000
@@ -8,6 +8,11 @@ JOBS = 20_000
 
 def _bind(run: Run, *condition: str) -> None:
     run.client.pipeline(("QBIND", "news", f"subscriber.{number}", *condition) for number in range(run.n))
+
+
+def _wait_for_policies(run: Run, node: int) -> None:
+    size = int(run.client.info()["mem_policies"])
+    wait_until(lambda: int(run.clients[node].info()["mem_policies"]) >= size, f"the policies of node {node}")
 
 
 @scenario(n=2_000)
@@ -40,6 +45,39 @@ def users(run: Run) -> None:
     """Creating N users."""
     with run.measure(run.n):
         run.client.pipeline(("ACL", "SETUSER", f"u{number}", "on", "nopass", "~q*", "+@all") for number in range(run.n))
+
+
+@scenario(n=1_000, options=("--aclfile", EMPTY_FILE))
+def save_users(run: Run) -> None:
+    """ACL SAVE with N users."""
+    run.client.pipeline(("ACL", "SETUSER", f"u{number}", "on", "nopass", "~q*", "+@all") for number in range(run.n))
+    with run.measure(5 * run.n):
+        run.client.pipeline([("ACL", "SAVE")] * 5, depth=1)
+
+
+@scenario(n=1_500, cluster=True)
+def join(run: Run) -> None:
+    """An empty node meets a cluster with N values."""
+    joining = run.clients[2]
+    gone = joining.call("HELLO")[1]
+    joining.call("CLUSTER", "RESET", "HARD")
+    for client in run.clients[:2]:
+        client.call("CLUSTER", "FORGET", gone)
+    run.client.pipeline(("QCONF", "SET", f"q{number}", "retry", "5") for number in range(run.n))
+    _wait_for_policies(run, 1)
+    with run.measure(run.n):
+        joining.call("CLUSTER", "MEET", "127.0.0.1", run.nodes[0].port)
+        _wait_for_policies(run, 2)
+
+
+@scenario(n=20)
+def schedules(run: Run) -> None:
+    """N schedules fire at once into a topic with 1,000 queues."""
+    run.client.pipeline(("QBIND", "news", f"subscriber.{number}") for number in range(1000))
+    due = ("EVERY", "3s", "QUEUE", "news", "BODY", "x")
+    run.client.pipeline(("CRON", "SET", f"c{number}", *due) for number in range(run.n))
+    with run.measure(1000 * run.n):
+        wait_until(lambda: run.total("registered_jobs") >= 1000 * run.n, "the first ticks")
 
 
 @scenario(n=10_000, cluster=True)
