@@ -505,7 +505,11 @@ impl<'a> Model<'a> {
             Source::Schedule => self.members(job.family).any(|other| is_rival(other) && other.gone() > at),
             // THEN "is idempotent on any node for ten minutes", so a job has one successor.
             Source::Chain => self.jobs.iter().any(|twin| {
-                twin.id == job.id && twin.index != job.index && twin.was_queued() && twin.born() <= at
+                self.family(twin).source == Source::Chain
+                    && self.family(twin).call().word(1) == family.call().word(1)
+                    && twin.index != job.index
+                    && twin.was_queued()
+                    && twin.born() <= at
             }),
             Source::Single | Source::Batch(_) => false,
         };
@@ -557,6 +561,7 @@ impl<'a> Model<'a> {
             match entry.origin {
                 Origin::StatusCheck => {
                     source.gone() <= self.timeline.settled(at.min(self.history.end))
+                        || source.expires <= at.saturating_add(SKEW)
                         || source.effective(&["ENQUEUE"]).any(|call| call.sent <= at)
                 }
                 // A commit cancels the status check, and with it a dead letter that is being made of it.
