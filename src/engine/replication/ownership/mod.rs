@@ -73,6 +73,13 @@ pub(crate) fn announce_stop(store: &mut Store, out: &mut Effects) {
             announce(store, &id, Counts::NONE, out);
         }
     }
+    // The other holders rely on this node for a job that it has just sent to a node which they do not know as a holder.
+    let is_recent = |at: UnixMillis| store.rt.now.since(at) < bids::WARNING_TIME;
+    let sent =
+        store.jobs.iter().filter(|(_, job)| !job.is_owned() && job.transferred_at().is_some_and(is_recent));
+    for index in sent.map(|(index, _)| index).collect::<Vec<_>>() {
+        report(store, store.jobs[index].holders(), index);
+    }
     store.flush_outbox(out);
     store.nodes.send_all(store.nodes.current(), &Message::Stopping, out);
 }
@@ -179,7 +186,15 @@ impl Replicator {
             &record.version,
         );
         let confirmed = learn_holders(store, sender, index, told);
+        let job = &store.jobs[index];
+        let missed_commit = job.is_owned() && job.phase == Phase::Prepared && record.stage != Stage::Prepared;
         match merged {
+            // A rival owner has committed the job, which no later term undoes.
+            Merge::Ignore | Merge::Reassert if missed_commit => {
+                follow(store, index, told);
+                store.assume_ownership(index, rules::term_after_bid(record.version.term), record.stage);
+                store.announce(index, Counts::NONE);
+            }
             Merge::Ignore => {}
             Merge::Correct => {
                 merge_counters(store, index, told);
