@@ -223,7 +223,10 @@ fn attend_to(store: &mut Store, index: JobIndex, events: Events, out: &mut Effec
         }
         return collect::collect(store, index, out);
     }
-    if job.phase != Phase::Replicating {
+    if job.phase == Phase::Replicating {
+        // They may have lost a replica that they confirmed, and the next attempt asks them again.
+        store.doubt(index, events.back.union(events.lost));
+    } else {
         let peers =
             job.named_nodes().intersection(events.back.union(events.lost)).union(events.doubted_holders(job));
         ownership::report(store, peers, index);
