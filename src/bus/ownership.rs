@@ -1,7 +1,7 @@
 //! The fields of the messages about the owner and the end of a job (docs/internals/protocol/jobs.md).
 
 use crate::types::ownership::Ownership;
-use crate::types::{EndReason, Extras, JobId, NodeId};
+use crate::types::{EndReason, Extras, JobId, NodeId, UnixMillis};
 
 /// What the sender knows of a job that is not over.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,8 @@ pub struct End {
     pub has_successor: bool,
     /// The sender got the client's command without holding the job, so no node has counted the end.
     pub is_uncounted: bool,
+    /// In an END that has arrived for a fan-out: when it was sent. Not encoded.
+    pub sent_at: Option<UnixMillis>,
 }
 
 /// Consecutive numbers of ENDs. They wrap around.

@@ -109,6 +109,7 @@ impl<'a> Input<'a> {
             number: (flags & NUMBERED != 0).then_some(number),
             has_successor: flags & SUCCESSOR != 0,
             is_uncounted: flags & UNCOUNTED != 0,
+            sent_at: (EndReason::from_code(reason) == Some(EndReason::Distributed)).then_some(self.now),
         };
         Ok((job, end))
     }

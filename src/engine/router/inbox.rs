@@ -68,10 +68,11 @@ impl Engine {
             }
             Message::Notice { job, notice } => self.notice(sender, job, notice, out),
             Message::End { job, end } => {
+                let Engine { store, replicator, .. } = self;
                 if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
-                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job);
+                    fan_out::replicate_fan_out(store, replicator, sender, &job, end.sent_at);
                 }
-                self.replicator.end_message(&mut self.store, sender, job, end, out)
+                replicator.end_message(store, sender, job, end, out)
             }
             Message::Pause { queue, input, output } => {
                 self.store.pause_here(&queue, PauseState { input, output })
@@ -137,7 +138,7 @@ impl Engine {
                     && legacy::reason_of(&self.store, &job, nodes_known > 0, true)
                         == Some(EndReason::Distributed)
                 {
-                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job);
+                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job, None);
                 }
                 self.replicator.legacy_message(&mut self.store, sender, Message::Notice { job, notice }, out);
             }

@@ -114,7 +114,7 @@ pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: Job
     };
     // After a takeover the former owner may have made the same jobs.
     let is_first = store.jobs[index].term() == 0;
-    let jobs = make_bound_jobs(store, replicator, index, None);
+    let jobs = make_bound_jobs(store, replicator, index, None, Millis(0));
     // They make their replicas when they hear of this, and only then know the jobs that are queued.
     replicator.end_known(store, index, EndReason::Distributed, out);
     for job in jobs {
@@ -153,9 +153,11 @@ pub(crate) fn replicate_fan_out(
     replicator: &mut Replicator,
     sender: NodeIndex,
     id: &JobId,
+    at: Option<UnixMillis>,
 ) {
     let Some(index) = store.jobs.find(id) else { return };
-    let jobs = make_bound_jobs(store, replicator, index, Some(sender));
+    let age = at.map_or(Millis(0), |at| store.rt.now.since(at));
+    let jobs = make_bound_jobs(store, replicator, index, Some(sender), age);
     store.rt.effort.add_jobs(jobs.len());
     for job in jobs {
         store.begin_as_replica(job, Some(sender), store.nodes.current().contains(sender));
@@ -163,12 +165,13 @@ pub(crate) fn replicate_fan_out(
     }
 }
 
-/// Makes a job for each queue that gets one, unless there is one, or was. `sender` has made them first. The caller says what they wait for.
+/// Makes a job for each queue that gets one, unless there is one, or was. `sender` has made them first, `age` ago. The caller says what they wait for.
 fn make_bound_jobs(
     store: &mut Store,
     replicator: &Replicator,
     index: JobIndex,
     sender: Option<NodeIndex>,
+    age: Millis,
 ) -> Vec<JobIndex> {
     let job = &store.jobs[index];
     let Some(targets) = store.jobs.extras(job).get(TARGETS).map(<[u8]>::to_vec) else { return Vec::new() };
@@ -200,7 +203,10 @@ fn make_bound_jobs(
         if store.remembers(&id) {
             continue;
         }
-        let ttl = ttls.get(queue).and_then(|ttl| span(ttl)).map_or(left, Span32::millis);
+        let ttl = ttls
+            .get(queue)
+            .and_then(|ttl| span(ttl))
+            .map_or(left, |ttl| Millis(ttl.millis().0.saturating_sub(age.0).max(1)));
         if last_retry.0 != retry {
             last_retry = (retry, span(retry));
         }

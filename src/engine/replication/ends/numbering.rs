@@ -209,8 +209,14 @@ impl Replicator {
         for node in to.iter() {
             let peer = self.numbering.peers.entry(node.0).or_default();
             let open = peer.open.get_or_insert_with(|| EndRange { first: store.rt.rng.next_u32(), len: 0 });
-            let end =
-                End { reason, digest, number: Some(open.next()), has_successor: false, is_uncounted: false };
+            let end = End {
+                reason,
+                digest,
+                number: Some(open.next()),
+                has_successor: false,
+                is_uncounted: false,
+                sent_at: None,
+            };
             open.len += 1;
             peer.unconfirmed.push_back((index, id));
             store.nodes.send(node, Outgoing::End { job: id, end }, out);
