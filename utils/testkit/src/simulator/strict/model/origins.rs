@@ -319,11 +319,11 @@ impl<'a> Model<'a> {
         allowed += usize::from(siblings().any(Tracked::is_root));
         if family.source == Source::Schedule {
             allowed *= 1 + self.effective("CRON").filter(|call| call.word(1) == "RUN").count();
-            // A job that is purged before it has its replicas is refused, and the schedule tries again.
+            // A job that is purged or cancelled before it has its replicas is refused, and the schedule tries again.
             let is_refused = |other: &&Tracked<'a>| {
                 !other.was_queued()
                     && other.gone() <= job.born()
-                    && self.is_purged(&other.queue, other.family, other.created, other.gone())
+                    && matches!(self.end_of(other, other.gone()), Some("purged" | "cancelled"))
             };
             allowed += siblings().filter(is_refused).count();
         }

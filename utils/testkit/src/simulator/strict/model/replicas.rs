@@ -62,7 +62,15 @@ impl<'a> Model<'a> {
             let at = self.timeline.quiet_for(self.timeline.repair_time, start).saturating_add(1);
             // "A power loss revives a holder's unsynced AOF": that is the replica of a job that has ended.
             let is_revived = job.between(job.born(), at).any(|sample| sample.held == 0);
-            if at >= self.history.end || is_revived || !self.survives(job, at) {
+            // A holder without room for the successor keeps the source. The successor is checked by itself.
+            let follows = |next: &Tracked<'_>| {
+                next.origins.iter().any(|entry| entry.source == Some(job.index))
+                    && next.was_queued()
+                    && next.born() <= at
+            };
+            let is_replaced = matches!(self.end_of(job, at), Some("moved" | "dead-lettered"))
+                && self.members(job.family).any(follows);
+            if at >= self.history.end || is_revived || is_replaced || !self.survives(job, at) {
                 continue;
             }
             let holders = job.between(at, at + SECOND).fold(0, |nodes, sample| nodes | sample.held);
