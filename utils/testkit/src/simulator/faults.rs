@@ -594,8 +594,12 @@ impl World {
             self.lose_files(node);
         }
         self.start_node(node);
-        // "The job has one copy, so any fault can lose it": the term for a reserved replica goes to the old ID.
-        for job in self.jobs_at(node).iter().filter(|job| job.retry.0 == 0 && job.state == JobState::Active) {
+        // "The job has one copy, so any fault can lose it": the sender of a job that is moving here names the old ID.
+        let others = self.known_elsewhere(node);
+        let has_sender = |job: &JobDetails| others.iter().any(|known| known.active.contains(&job.id.text()));
+        let is_moving =
+            |job: &&JobDetails| job.retry.0 == 0 && (job.state == JobState::Active || has_sender(job));
+        for job in self.jobs_at(node).iter().filter(is_moving) {
             self.ledger.excuse(&job.id.text());
         }
         self.meet(introducer, node);

@@ -273,7 +273,7 @@ impl World {
         early.map(|(id, _)| id).collect()
     }
 
-    fn known_elsewhere(&self, node: usize) -> Vec<Known> {
+    pub fn known_elsewhere(&self, node: usize) -> Vec<Known> {
         (0..self.nodes.len()).filter(|other| *other != node).map(|other| self.known_at(other)).collect()
     }
 
