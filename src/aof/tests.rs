@@ -135,17 +135,21 @@ fn a_group_that_was_not_written_to_its_end_is_cut_off_whole() {
             assert_eq!((reading.places(), reading.end), (vec![places[0]], (places[1], len - places[1])));
         }
     }
-    let zeroed = [&bytes[..places[3] as usize], &[0; 5000]].concat();
-    assert_eq!(read_whole(&zeroed).places(), places[..1]);
+    for len in places[2]..places[5] - 8 {
+        for tail in [[0; 500], [0xa5; 500]] {
+            let torn = [&bytes[..len as usize], &tail].concat();
+            assert_eq!(read_whole(&torn).places(), places[..1], "cut at {len}");
+        }
+    }
 }
 
 #[test]
 fn damage_in_a_group_costs_its_record_only() {
-    let (bytes, places) = file(&[vec![group::mark(3)], jobs(3)].concat());
-    for at in places[0]..places[4] {
+    let (bytes, places) = file(&[vec![group::mark(3)], jobs(3), vec![group::mark(0)]].concat());
+    for at in places[0]..places[5] {
         let mut bytes = bytes.clone();
         bytes[at as usize] ^= 1;
-        assert_eq!(read_whole(&bytes).records.len(), 3, "offset {at}");
+        assert_eq!(read_whole(&bytes).records.len(), 4, "offset {at}");
     }
 }
 

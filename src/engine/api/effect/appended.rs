@@ -47,6 +47,7 @@ impl Appended {
         let mut mark = Vec::new();
         group::mark(self.records.len() - start.records).encode(&mut mark);
         self.bytes[start.at..][..mark.len()].copy_from_slice(&mark);
+        self.add(&group::mark(0), Hold::No);
     }
 
     pub(crate) fn hold(&mut self, hold: Hold) {
