@@ -183,6 +183,8 @@ pub const PRIORITY: Tag = Tag(23);
 pub(crate) const REPEATABLE: Tag = Tag(40);
 /// In a message only: what the sender of a replica knows of the job's owner.
 pub(crate) const OWNERSHIP: Tag = Tag(41);
+/// In an owner's report only: a checksum of the queue's name, for a job whose ID does not determine its queue.
+pub(crate) const QUEUE_SUM: Tag = Tag(44);
 /// The name of the job's group.
 pub const GROUP: Tag = Tag(24);
 /// Most bytes of that name.

@@ -8,9 +8,9 @@ use super::phase::Phase;
 use crate::bus::Notice;
 use crate::bus::internal::{Bid, JobReport, Message};
 use crate::engine::api::effect::{Effects, Image, ImageFields, Outgoing};
-use crate::engine::runtime::handles::JobIndex;
+use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::extras::{
-    DELIVERIES, FIRST_DELAY, HISTORY, LAST_ERROR, OWNERSHIP, PROGRESS, TIMEOUTS, TOKEN, Tag,
+    DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, OWNERSHIP, PROGRESS, QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
 };
 use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
 
@@ -109,6 +109,9 @@ impl Store {
         for (tag, value) in self.jobs.extras(job).iter().filter(|(tag, _)| CHANGING.contains(tag)) {
             extras.set(tag, value);
         }
+        if let Some(sum) = self.queue_sum(index).filter(|_| job.is_owned()) {
+            extras.set(QUEUE_SUM, &sum);
+        }
         JobReport {
             job: job.id,
             record: self.ownership_of(index),
@@ -116,6 +119,17 @@ impl Store {
             confirmed: confirmed.len() as u8,
             extras,
         }
+    }
+
+    /// A checksum of the queue's name, if the job may be a successor: two sides of a partition can make one in different queues.
+    pub(crate) fn queue_sum(&self, index: JobIndex) -> Option<[u8; 4]> {
+        let job = &self.jobs[index];
+        let may_differ = job.id.may_be_derived()
+            && !job.is_at_most_once()
+            && job.queue != QueueId::NONE
+            && !job.flags.contains(JobFlags::BOUND)
+            && self.jobs.extras(job).get(KEY).is_none();
+        may_differ.then(|| crc32c::crc32c(self.queues.name(job.queue)).to_le_bytes())
     }
 
     /// Whether a replica must bring the job's ownership record, since it is not that of a new job of this node.

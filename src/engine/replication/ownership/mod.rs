@@ -12,7 +12,7 @@ pub(super) mod takeover;
 pub(crate) mod transfer;
 
 use super::ends::collect;
-use super::{Replicator, cancel, legacy, repair};
+use super::{Replicator, cancel, copy, legacy, repair};
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::effect::{Effects, Hold};
@@ -22,7 +22,7 @@ use crate::engine::store::Store;
 use crate::engine::store::job::Job;
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{PROGRESS, TOKEN};
+use crate::types::extras::{PROGRESS, QUEUE_SUM, TOKEN};
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
 use rules::{Merge, Role};
@@ -160,8 +160,27 @@ impl Replicator {
                 && (was_owned || self.drain.has_waited_for_terms(store.rt.now));
             if was_stub && merged == Merge::Follow || is_needless {
                 store.drop_record(index);
+            } else if is_in_other_queue(store, index, told) {
+                self.yield_to_other_queue(store, sender, index, told, out);
             }
         }
+    }
+
+    /// The owner's queue counts. This node passes its report on to the holders that it knows, and drops its own replica.
+    #[cold]
+    fn yield_to_other_queue(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        index: JobIndex,
+        told: &JobReport,
+        out: &mut Effects,
+    ) {
+        let others = store.jobs[index].holders().intersection(store.nodes.current());
+        others.without(NodeSet::only(sender)).iter().for_each(|node| store.outbox.report(node, told.clone()));
+        store.flush_outbox(out);
+        copy::give_up_replica(store, index, out);
+        self.bids.settle(store, &told.job);
     }
 
     /// Takes in what another node knows of a job that is not over here.
@@ -211,6 +230,10 @@ impl Replicator {
                 if record.version.owner == Version::UNKNOWN_OWNER && record.version.is_implied() => {}
             Merge::Follow => {
                 follow(store, index, told);
+                if record.version.owner == me && record.version.step == 0 && record.stage == Stage::Waiting {
+                    // A transfer that needs a bid first. The coordinator has counted it against this node's demand.
+                    note_arrival(store, sender, index);
+                }
                 self.record_changed(store, sender, index);
             }
             Merge::Assume => {
@@ -226,7 +249,7 @@ impl Replicator {
     fn take_transfer(&mut self, store: &mut Store, sender: NodeIndex, index: JobIndex, record: &Ownership) {
         store.assume_ownership(index, record.version.term, record.stage);
         let job = &store.jobs[index];
-        let (id, queue, created) = (job.id, job.queue, job.ctime.millis());
+        let id = job.id;
         if job.is_at_most_once() {
             // The sender drops its stub when it sees the first step of this term.
             store.remove_holders(index, NodeSet::only(sender));
@@ -235,7 +258,7 @@ impl Replicator {
             store.announce(index, Counts::NONE);
         }
         if store.jobs[index].phase == Phase::Queued {
-            store.emit(Event::JobArrived { queue, created, from: sender });
+            note_arrival(store, sender, index);
         }
         repair::check_replicas(store, index);
         self.bids.settle(store, &id);
@@ -301,6 +324,22 @@ impl Replicator {
         repair::check_replicas(store, index);
         self.count_answer(store, index, sender, None);
     }
+}
+
+fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
+    let job = &store.jobs[index];
+    store.emit(Event::JobArrived { queue: job.queue, created: job.ctime.millis(), from });
+}
+
+/// Whether this node follows an owner that has the job in another queue.
+fn is_in_other_queue(store: &Store, index: JobIndex, told: &JobReport) -> bool {
+    told.extras.get(QUEUE_SUM).is_some_and(|theirs| {
+        let job = &store.jobs[index];
+        job.phase != Phase::Replicating
+            && job.owner().is_some_and(|owner| owner != NodeIndex::MYSELF)
+            && store.ownership_of(index).version == told.record.version
+            && store.queue_sum(index).is_some_and(|own| own != theirs)
+    })
 }
 
 fn follow(store: &mut Store, index: JobIndex, told: &JobReport) {
