@@ -160,6 +160,14 @@ pub(super) fn dead_letter_expired(
     true
 }
 
+/// Whether a job is a dead letter that has found no room to fan out, and that no worker has had.
+pub(super) fn is_waiting_letter(store: &Store, index: JobIndex) -> bool {
+    let job = &store.jobs[index];
+    store.jobs.extras_at(index).get(STAYS) == Some(FOR_NOW)
+        && job.nacks == 0
+        && !job.flags.contains(JobFlags::DELIVERED)
+}
+
 /// The timer has fired of a job that may be a dead letter which waits for room to fan out. False if it is to be queued: it is
 /// none, or it has waited so long that people should see it.
 pub(super) fn fan_out_waiting_letter(

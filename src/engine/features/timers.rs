@@ -15,8 +15,8 @@ use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::lifecycle::ownership::Todo;
 use crate::engine::store::phase::Phase;
-use crate::types::EndReason;
 use crate::types::ownership::Stage;
+use crate::types::{EndReason, Millis};
 
 /// How many jobs one piece of the pass over suspended jobs queues.
 const RESUMED_AT_ONCE: usize = 1000;
@@ -59,7 +59,11 @@ impl Resumption {
         });
         self.scan = scan;
         for index in found {
-            store.queue(index, Cause::Released);
+            if dead_letter::is_waiting_letter(store, index) {
+                store.set_due(index, Due::In(Millis(1)));
+            } else {
+                store.queue(index, Cause::Released);
+            }
         }
     }
 }
@@ -150,8 +154,10 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
     if is_paused && phase.precedes_queueing() {
         return store.suspend(index, cause);
     }
+    // After a restart or a takeover, a letter that a pause had suspended is backing off.
     if is_topic
-        && phase == Phase::Delayed
+        && (phase == Phase::Delayed
+            || phase == Phase::BackingOff && dead_letter::is_waiting_letter(store, index))
         && dead_letter::fan_out_waiting_letter(store, replicator, index, out)
     {
         return;

@@ -31,6 +31,8 @@ const PAUSE: Millis = Millis(1000);
 const REPEATABLE: Millis = Millis(86_400_000);
 /// The request for a job names its task, and in so many low bits its lane.
 const LANE_BITS: u32 = 24;
+/// How long a job waits for its replicas. Then its page is repeated, and the replay says what it waits for.
+const REPLICATION_TIMEOUT: Millis = Millis(10_000);
 /// How long a drain waits for a replay that makes no progress.
 const DRAIN_TIMEOUT: Millis = Millis(10_000);
 
@@ -140,7 +142,8 @@ impl Task {
         }
         let word = if self.into == self.queue { AGAIN } else { b"replay " };
         let key = [word, &self.name, b" ", &id.text()].concat().into();
-        let job = AddJob::plain(&self.into, BodyArg::Owned(kept.body.to_vec()), extras);
+        let body = BodyArg::Owned(kept.body.to_vec());
+        let job = AddJob { timeout: REPLICATION_TIMEOUT, ..AddJob::plain(&self.into, body, extras) };
         let once_added = Some(OnceAdded::Replayed { task: self.number << LANE_BITS | lane as u64 });
         Some(AddUnique {
             job,
