@@ -5,6 +5,8 @@
 //! thread adds and consumes; between jobs it does not sleep but looks, since sleeping is less exact than the figures.
 //! With realtime priority it does sleep, for moments: it is exact then, and the system stops realtime programs that never
 //! do, for 50 ms of each second.
+//!
+//! At saturation the load is closed instead: a pipeline of jobs is added whenever as many have been delivered.
 
 use std::collections::VecDeque;
 use std::thread;
@@ -15,6 +17,7 @@ use mio::{Events, Interest, Poll, Token};
 use serde_json::json;
 
 use super::fault::Fault;
+use super::options::Rate;
 use super::peer::{Peer, Step};
 use super::process;
 use super::progress::Progress;
@@ -35,8 +38,8 @@ pub(super) const STAMP_LEN: usize = 16;
 /// What is done with every job.
 const STEPS: &[Step] = &[Step::Add, Step::Get, Step::Ack];
 
-/// Adds so many jobs per second for a while.
-pub(super) fn run(target: &mut Target, rate: u32) -> Result<Findings, Fault> {
+/// Adds jobs at this rate for a while.
+pub(super) fn run(target: &mut Target, rate: Rate) -> Result<Findings, Fault> {
     let resident_before = target.resident();
     let mut load = OpenLoad::connect(target, rate)?;
     let mut progress = Progress::new(target.display);
@@ -59,7 +62,9 @@ pub(super) fn run(target: &mut Target, rate: u32) -> Result<Findings, Fault> {
     target.remove_queues()?;
     let mut findings = Findings::new(cost, &tally.end_to_end, 0, resident_before, resident_after);
     findings.note_latency("add_latency", "confirmed after", &tally.confirmed);
-    findings.note("rate", json!(rate));
+    if let Rate::PerSecond(rate) = rate {
+        findings.note("rate", json!(rate));
+    }
     Ok(findings)
 }
 
@@ -87,6 +92,8 @@ struct OpenLoad {
     scratch: Scratch,
     body: Vec<u8>,
     naps: bool,
+    /// The pipeline depth, at saturation.
+    window: Option<u64>,
     tally: Tally,
 }
 
@@ -95,7 +102,10 @@ struct Tally {
     started: Instant,
     /// Nanoseconds between two jobs.
     interval: f64,
+    /// At saturation it is known only at the end.
     total: u64,
+    /// When the last job is added, in nanoseconds since the start.
+    end: u64,
     sent: u64,
     delivered: u64,
     /// Replies to acknowledgements, and how many one brings.
@@ -106,7 +116,7 @@ struct Tally {
 }
 
 impl OpenLoad {
-    fn connect(target: &Target, rate: u32) -> Result<OpenLoad, Fault> {
+    fn connect(target: &Target, rate: Rate) -> Result<OpenLoad, Fault> {
         let speech = &target.speech;
         let poll = Poll::new()?;
         let connections = target.connections.max(2);
@@ -136,7 +146,8 @@ impl OpenLoad {
             producers: u64::from(producers),
             scratch: Scratch::new(),
             body: speech.bodies.of(0).to_vec(),
-            naps: process::is_realtime(),
+            naps: process::is_realtime() && rate != Rate::Saturation,
+            window: (rate == Rate::Saturation).then_some(u64::from(target.window)),
             tally: Tally::new(target, rate),
         })
     }
@@ -144,8 +155,12 @@ impl OpenLoad {
     /// Sends the requests that are due, then reads replies.
     fn turn(&mut self, speech: &Speech) -> Result<(), Fault> {
         let now = self.tally.now();
-        while self.tally.sent < self.tally.total && self.tally.due(self.tally.sent) <= now {
-            self.add(speech)?;
+        if let Some(window) = self.window {
+            self.saturate(speech, window)?;
+        } else {
+            while self.tally.sent < self.tally.total && self.tally.due(self.tally.sent) <= now {
+                self.add(speech, self.tally.due(self.tally.sent), 1)?;
+            }
         }
         self.tally.check_patience(now)?;
         if self.naps && self.tally.due(self.tally.sent) > self.tally.now() + 2 * NAP.as_nanos() as u64 {
@@ -160,17 +175,29 @@ impl OpenLoad {
         Ok(())
     }
 
-    fn add(&mut self, speech: &Speech) -> Result<(), Fault> {
-        let number = self.tally.sent;
-        let due = self.tally.due(number);
+    fn saturate(&mut self, speech: &Speech, window: u64) -> Result<(), Fault> {
+        self.tally.end_if_due();
+        while self.tally.sent < self.tally.total
+            && self.tally.sent + window <= self.tally.delivered + self.producers * window
+        {
+            self.add(speech, self.tally.now(), window)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a pipeline of jobs that are due at this time. The producers take turns.
+    fn add(&mut self, speech: &Speech, due: u64, jobs: u64) -> Result<(), Fault> {
+        let number = self.tally.sent / jobs;
         self.body[..STAMP_LEN].copy_from_slice(format!("{due:016x}").as_bytes());
         let voice = &mut self.voices[(number % self.producers) as usize];
         let queue = (number % speech.queues.len() as u64) as u32;
-        speech.write_add(&mut voice.wire.output, &voice.inbox, queue, &self.body);
-        if let Part::Producer { unconfirmed } = &mut voice.part {
-            unconfirmed.push_back(due);
+        for _ in 0..jobs {
+            speech.write_add(&mut voice.wire.output, &voice.inbox, queue, &self.body);
+            if let Part::Producer { unconfirmed } = &mut voice.part {
+                unconfirmed.push_back(due);
+            }
         }
-        self.tally.sent += 1;
+        self.tally.sent += jobs;
         voice.wire.send()
     }
 }
@@ -210,13 +237,22 @@ impl Voice {
 }
 
 impl Tally {
-    fn new(target: &Target, rate: u32) -> Tally {
-        let jobs_in = |time: Duration| (f64::from(rate) * time.as_secs_f64()) as u64;
-        let recorded = target.count.unwrap_or_else(|| jobs_in(target.duration)).max(1);
+    fn new(target: &Target, rate: Rate) -> Tally {
+        let (interval, total, end) = match rate {
+            Rate::PerSecond(rate) => {
+                let jobs_in = |time: Duration| (f64::from(rate) * time.as_secs_f64()) as u64;
+                let total =
+                    jobs_in(WARM_UP) + target.count.unwrap_or_else(|| jobs_in(target.duration)).max(1);
+                let interval = 1e9 / f64::from(rate);
+                (interval, total, (total as f64 * interval) as u64)
+            }
+            Rate::Saturation => (0.0, u64::MAX, (WARM_UP + target.duration).as_nanos() as u64),
+        };
         Tally {
             started: Instant::now(),
-            interval: 1e9 / f64::from(rate),
-            total: jobs_in(WARM_UP) + recorded,
+            interval,
+            total,
+            end,
             sent: 0,
             delivered: 0,
             acknowledged: 0,
@@ -239,12 +275,18 @@ impl Tally {
         (number as f64 * self.interval) as u64
     }
 
+    fn end_if_due(&mut self) {
+        if self.now() >= self.end {
+            self.total = self.sent;
+        }
+    }
+
     fn is_complete(&self) -> bool {
         self.delivered >= self.total && self.acknowledged >= self.total * self.replies_per_ack
     }
 
     fn check_patience(&self, now: u64) -> Result<(), Fault> {
-        if now <= self.due(self.total) + PATIENCE.as_nanos() as u64 {
+        if now <= self.end + PATIENCE.as_nanos() as u64 {
             return Ok(());
         }
         Err(Fault::Undelivered {

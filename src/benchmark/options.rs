@@ -72,9 +72,9 @@ pub(super) enum Workload {
     Stages,
     /// Open load of R jobs per second to blocked workers
     Latency {
-        /// Jobs per second
-        #[arg(value_name = "R", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
-        rate: u32,
+        /// Jobs per second, or 'max' for saturation: each producer keeps up to a pipeline of jobs undelivered
+        #[arg(value_name = "R", value_parser = parse_rate)]
+        rate: Rate,
     },
     /// Cost of N clients blocked on Q empty queues
     Blocked {
@@ -102,6 +102,21 @@ impl Workload {
             Workload::Latency { .. } => "latency",
             Workload::Blocked { .. } => "blocked",
         }
+    }
+}
+
+/// How fast `latency` adds jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rate {
+    PerSecond(u32),
+    Saturation,
+}
+
+fn parse_rate(text: &str) -> Result<Rate, String> {
+    match text.parse() {
+        Ok(rate @ 1..=10_000_000) => Ok(Rate::PerSecond(rate)),
+        _ if text == "max" => Ok(Rate::Saturation),
+        _ => Err("expected a number in 1..=10000000, or 'max'".to_string()),
     }
 }
 
@@ -272,6 +287,8 @@ impl Options {
             Some("the null server has no jobs to wait for".to_string())
         } else if needs_jobs && self.peer == Peer::Fifo {
             Some("the bare FIFO lets no worker wait".to_string())
+        } else if matches!(workload, Workload::Latency { rate: Rate::Saturation }) && self.count.is_some() {
+            Some("latency max runs for --seconds, not for a --count".to_string())
         } else if needs_jobs && batched {
             Some("consumers that wait take jobs one by one".to_string())
         } else if matches!(workload, Workload::Latency { .. })

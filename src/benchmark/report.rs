@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use hdrhistogram::Histogram;
 use serde_json::{Map, Value, json};
 
-use super::options::{Options, Workload};
+use super::options::{Options, Rate, Workload};
 use super::statistics::{Cost, ENOUGH_TICKS, median, ratio};
 
 /// Columns of `--csv`; each workload leaves some empty.
@@ -237,11 +237,12 @@ impl<'a> Reporter<'a> {
         let mut words = match workload {
             Workload::Backlog { jobs } => format!("backlog of {jobs}"),
             Workload::Queues { queues } => format!("cycle over {queues} queues"),
-            Workload::Latency { rate } => format!("latency at {rate} jobs per second"),
+            Workload::Latency { rate: Rate::PerSecond(rate) } => format!("latency at {rate} jobs per second"),
+            Workload::Latency { rate: Rate::Saturation } => "latency at saturation".to_string(),
             Workload::Blocked { clients, queues } => format!("{clients} clients wait on {queues} queues"),
             _ => workload.name().to_string(),
         };
-        if !matches!(workload, Workload::Latency { .. } | Workload::Blocked { .. }) {
+        if !matches!(workload, Workload::Latency { rate: Rate::PerSecond(_) } | Workload::Blocked { .. }) {
             words.push_str(&format!(" window {}", options.window));
         }
         let body = options.body.to_string();

@@ -107,6 +107,15 @@ fn every_job_of_the_open_load_is_delivered_and_timed() {
 }
 
 #[test]
+fn a_load_at_saturation_is_timed_and_leaves_no_job() {
+    let server = Server::start(&[]);
+    let fields = measured(server.port, "latency max --seconds 0.5 --connections 4 --window 8");
+    assert!(fields["rate"].is_null() && fields["latency_p99_usec"].is_number(), "{fields}");
+    let Value::Bulk(info) = server.connect().run("INFO jobs") else { panic!("INFO is text") };
+    assert!(String::from_utf8_lossy(&info).contains("registered_jobs:0\r\n"), "none is left");
+}
+
+#[test]
 fn stages_are_measured_each_for_itself() {
     let server = Server::start(&[]);
     let fields = measured(server.port, "stages --count 5000");
