@@ -8,6 +8,7 @@ use std::process::Command;
 use disque::resp::Value;
 
 use crate::aof::{self, kill};
+use crate::http::Http;
 use crate::memory_relief::{ids_of, pipeline};
 use crate::spill::{add, body, segments, take};
 use crate::support::{Connection, Scratch, Server, run_again, runs_again, skip_without};
@@ -317,4 +318,23 @@ fn all_jobs_of_a_full_disk_can_fail_and_become_dead_letters() {
 #[test]
 fn results_that_a_full_disk_has_no_room_for_are_dropped() {
     fill_and_work("KEEP 1h", &["ACKJOB ID RESULT TEXT"], |_, _| {});
+}
+
+#[test]
+fn a_nearly_full_disk_fails_the_check_and_keeps_the_node_ready_for_workers() {
+    let Some(disk) = SmallDisk::mount("8m") else { return };
+    let http = Http::start(&["--appendonly", "yes", "--dir", &disk.path().to_string_lossy()]);
+    let mut client = http.server.connect();
+    wait_until("it is ready", || http.get("/health/ready").code == 200);
+    disk.fill_except(128 << 10);
+    wait_until("the disk is low", || text(&client.run("ADDJOB probe x 0")).starts_with("MISCONF"));
+    assert_eq!(
+        ["", "?exclude=memory"].map(|query| http.get(&format!("/health/ready{query}")).code),
+        [503, 200]
+    );
+    let address = format!("127.0.0.1:{}", http.server.port);
+    let check = Command::new(env!("CARGO_BIN_EXE_disque")).args(["--cluster", "check", &address]).output();
+    let check = check.expect("it runs");
+    assert_eq!(check.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&check.stdout).contains("its disk is nearly full"), "{check:?}");
 }

@@ -20,6 +20,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     nodes.iter().for_each(|node| views(node, &nodes, &mut faults));
     faults.extend(nodes.iter().filter_map(refused));
     faults.extend(nodes.iter().filter_map(unmet_seeds));
+    faults.extend(nodes.iter().filter_map(disk_trouble));
     faults.extend(all_full(&nodes));
     clocks(&mut nodes, &mut faults)?;
     let mut stdout = io::stdout().lock();
@@ -121,6 +122,18 @@ fn refused(node: &Node) -> Option<String> {
             node.bus_port()
         )
     })
+}
+
+/// A node that returns MISCONF.
+fn disk_trouble(node: &Node) -> Option<String> {
+    let (why, remedy) = if node.field("aof_last_write_status") == Some("err") {
+        ("it cannot write its AOF", "Its log says why")
+    } else if node.number("aof_disk_low") == 1 {
+        ("its disk is nearly full", "Free some space, or add workers")
+    } else {
+        return None;
+    };
+    Some(format!("{} takes no jobs, since {why}. {remedy}", node.name()))
 }
 
 /// A cluster in which no node takes replicas.

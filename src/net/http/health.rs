@@ -28,6 +28,8 @@ pub(in crate::net) struct Condition {
     paused: Option<Millis>,
     /// Why the AOF cannot be written.
     pub(super) aof_failure: Option<String>,
+    /// That is only for lack of space beyond the reserve, which is there for workers to go on.
+    is_disk_low: bool,
     /// ADDJOB answers OOM.
     out_of_memory: bool,
 }
@@ -51,6 +53,7 @@ pub(super) async fn respond(request: &Request, app: &App) -> Result<Response, Re
     let mut condition = app.event_loop.call(Call::Condition).await?;
     condition.out_of_memory &= is_for_producers;
     condition.lacks_nodes &= is_for_producers;
+    condition.aof_failure.take_if(|_| condition.is_disk_low && !is_for_producers);
     let why = why_not_ready(&condition);
     if why.is_empty() { Ok(Response::text(200, "ready\n")) } else { Err(Response::unavailable(why)) }
 }
@@ -71,6 +74,7 @@ impl Condition {
             lacks_nodes: engine.monitoring().lacks_nodes(),
             paused: connections.paused_until().map(|until| until.since(connections.now())),
             aof_failure: storage.aof_failure().or(storage.lack_of_space()).map(str::to_owned),
+            is_disk_low: storage.aof_failure().is_none() && storage.lack_of_space().is_some(),
             out_of_memory: !storage.is_loading() && engine.memory_level() == MemoryLevel::Critical,
         }
     }
@@ -131,6 +135,7 @@ mod tests {
             lacks_nodes: true,
             paused: Some(Millis(1500)),
             aof_failure: Some("disk full".to_owned()),
+            is_disk_low: false,
             out_of_memory: true,
         };
         assert_eq!(
