@@ -114,7 +114,7 @@ pub(super) const SECTIONS: [Section; 10] = [
             ("aof_enabled", "1 while the AOF is in use; 0 during loading"),
             ("aof_state", "`off`, `on`, or `wait-rewrite` until the first base is complete"),
             ("aof_rewrite_in_progress", "1 during a rewrite"),
-            ("aof_rewrite_scheduled", "1 if a requested rewrite is unfinished"),
+            ("aof_rewrite_scheduled", "1 if a requested rewrite has not begun"),
             ("aof_last_rewrite_time_sec", "duration of the last rewrite, or -1"),
             ("aof_current_rewrite_time_sec", "duration of the running rewrite, or -1"),
             ("aof_last_bgrewrite_status", "`ok`, or `err` if the last rewrite failed"),
