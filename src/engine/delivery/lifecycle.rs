@@ -77,7 +77,9 @@ impl Delivery {
     /// Serves the workers that the start barrier has held back, if it is open.
     pub(crate) fn release_lines(&mut self, store: &mut Store) {
         if !store.rt.is_joining {
-            std::mem::take(&mut self.held_lines).into_iter().for_each(|name| store.ready.push(name));
+            // A queue may be gone by now, if its workers have left.
+            let held = std::mem::take(&mut self.held_lines).into_iter();
+            store.ready.extend(held.filter(|name| store.queues.slot(name.0 as usize).is_some()));
         }
     }
 
