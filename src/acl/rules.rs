@@ -126,16 +126,16 @@ impl User {
         is_allowed: impl Fn(&CommandSpec) -> bool,
         name_of: impl Fn(&Form) -> String,
     ) -> String {
-        let sign = |allowed| if allowed { '+' } else { '-' };
+        let sign = |allowed| if allowed { " +" } else { " -" };
         let by_default = self.commands.has_future_commands();
-        let mut text = format!("{}@all", sign(by_default));
+        let mut text = String::from(if by_default { "+@all" } else { "-@all" });
         for spec in &COMMANDS {
             let allowed = is_allowed(spec);
             if allowed != by_default {
-                text += &format!(" {}{}", sign(allowed), spec.name);
+                text.extend([sign(allowed), spec.name]);
             }
             for form in Form::all_of(spec).iter().filter(|form| self.commands.contains(form) != allowed) {
-                text += &format!(" {}{}", sign(!allowed), name_of(form));
+                text.extend([sign(!allowed), &name_of(form)]);
             }
         }
         text
@@ -159,14 +159,12 @@ pub(super) fn one_word(bytes: &[u8]) -> Result<&[u8], String> {
 }
 
 fn commands_named(name: &[u8]) -> Result<CommandSet, &'static str> {
-    if is_only_in_redis(name) {
-        return Ok(CommandSet::NONE);
-    }
+    let of_redis = || is_only_in_redis(name).then_some(CommandSet::NONE);
     if let Some(category) = name.strip_prefix(b"@") {
-        return members(category).ok_or("there is no such category; see ACL CAT");
+        return members(category).or_else(of_redis).ok_or("there is no such category; see ACL CAT");
     }
-    let form = Form::named(name).ok_or("there is no such command or subcommand")?;
-    Ok(if form.subcommand.is_some() { CommandSet::only(form) } else { CommandSet::of(form.spec) })
+    let forms = |form: &Form| form.subcommand.map_or(CommandSet::of(form.spec), |_| CommandSet::only(form));
+    Form::named(name).map(forms).or_else(of_redis).ok_or("there is no such command or subcommand")
 }
 
 fn read_hash(digits: &[u8]) -> Result<PasswordHash, String> {

@@ -19,14 +19,13 @@ impl User {
     pub(super) fn of_stored_rules(name: &[u8], rules: &[u8]) -> User {
         let mut user = User::new(name);
         for rule in rules.split(|byte| *byte == b' ') {
-            if user.apply(rule).is_ok() {
-                continue;
-            }
             match rule {
                 [first @ (b'+' | b'-'), word @ ..] if word.iter().all(u8::is_ascii_alphabetic) => {
-                    let forms = stored_form(word).map_or(CommandSet::NONE, CommandSet::only);
-                    user.commands.set(forms, *first == b'+');
+                    let forms =
+                        lookup(word).map(CommandSet::of).or_else(|| stored_form(word).map(CommandSet::only));
+                    user.commands.set(forms.unwrap_or(CommandSet::NONE), *first == b'+');
                 }
+                _ if user.apply(rule).is_ok() => {}
                 _ => return User::new(name),
             }
         }
@@ -43,10 +42,15 @@ impl User {
 }
 
 fn stored_name(form: &Form) -> String {
-    format!("{}X{}", form.spec.name, form.subcommand.unwrap_or_default().replace(['-', '_'], ""))
+    form.spec.name.chars().chain(['X']).chain(letters_of(form).map(char::from)).collect()
+}
+
+fn letters_of(form: &Form) -> impl Iterator<Item = u8> {
+    form.subcommand.unwrap_or_default().bytes().filter(|byte| !matches!(byte, b'-' | b'_'))
 }
 
 fn stored_form(word: &[u8]) -> Option<&'static Form> {
     let spec = lookup(word.split(|byte| *byte == b'X').next()?)?;
-    Form::all_of(spec).iter().find(|form| stored_name(form).as_bytes() == word)
+    let subcommand = word.strip_prefix(spec.name.as_bytes())?.strip_prefix(b"X")?;
+    Form::all_of(spec).iter().find(|form| letters_of(form).eq(subcommand.iter().copied()))
 }

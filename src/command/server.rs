@@ -55,6 +55,7 @@ pub(super) const ACL: CommandSpec = CommandSpec {
         ),
         ArgDoc::required("argument", ArgType::Text, "a user, and for SETUSER rules").optional().multiple(),
     ],
+    complexity: "O(N) in the users for LIST, USERS and LOAD",
     runs: Runs::InShell(ShellCommand::Acl),
     ..BASE
 };
