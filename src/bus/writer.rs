@@ -1,6 +1,6 @@
 //! Messages to the bytes of one link, in the dialect that the peer understands.
 
-use super::batch;
+use super::batch::{self, BatchBodies, Replica};
 use super::checksum;
 use super::cluster_mark::ClusterMark;
 use super::encode::{Reader, encode, encode_your_jobs};
@@ -30,6 +30,7 @@ const YOURJOBS_BYTES: usize = 16 * 1024 * 1024;
 // A job that takes all that clients can give still fits, behind a batch that is almost full.
 const _: () = assert!(
     BATCH_BYTES
+        + Replica::MAX_BODY
         + HEADER_LEN
         + 8
         + JobImage::MIN_LEN
@@ -56,6 +57,7 @@ pub struct FrameWriter {
     start: usize,
     /// The batch that is not closed yet; it ends with the buffer.
     batch: Option<Batch>,
+    bodies: BatchBodies,
     peer: Option<Features>,
     frames: u64,
     mark: Option<ClusterMark>,
@@ -116,7 +118,8 @@ impl FrameWriter {
     pub fn push_message(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         // Most messages are of these kinds, and follow others of their turn.
         let is_frequent = match message {
-            Message::Notice { .. } | Message::ReplJob { .. } => true,
+            Message::Notice { .. } => true,
+            Message::ReplJob { job, .. } => !job.id.may_be_derived(),
             Message::End { .. } => self.peer_has(Features::OWNERSHIP),
             _ => false,
         };
@@ -156,6 +159,12 @@ impl FrameWriter {
                 true
             }
             _ if message.needs().is_some_and(|feature| !self.peer_has(feature)) => false,
+            _ if let Some(replica) = Replica::of(message)
+                && self.speaks(header, Features::BATCH.and(Features::REPEATED_BODIES)) =>
+            {
+                self.push_replica(header, replica, now);
+                true
+            }
             _ if self.batch.is_some() || self.speaks(header, Features::BATCH) => {
                 self.open_batch(header, now);
                 self.push_to_batch(message, now)
@@ -267,6 +276,18 @@ impl FrameWriter {
         encoded
     }
 
+    fn push_replica(&mut self, header: &Header, replica: Replica<'_>, now: UnixMillis) {
+        let open = self.batch.map_or(&[][..], |batch| &self.buffer[batch.start..]);
+        let found = self.bodies.find(replica, open);
+        if found.is_none() && open.len() >= BATCH_BYTES {
+            self.close_batch();
+        }
+        self.open_batch(header, now);
+        let start = self.batch.expect("it was just opened").start;
+        self.bodies.encode((replica, found), self.peer.unwrap_or_default(), now, (&mut self.buffer, start));
+        self.close_long_batch();
+    }
+
     fn push_jobs(&mut self, header: &Header, jobs: &[JobImage<'_>], now: UnixMillis) {
         let mut rest = jobs;
         loop {
@@ -301,13 +322,15 @@ impl FrameWriter {
     }
 
     fn close_long_batch(&mut self) {
-        if self.batch.is_some_and(|batch| self.buffer.len() - batch.start >= BATCH_BYTES) {
+        let len = self.batch.map_or(0, |batch| self.buffer.len() - batch.start);
+        if len >= BATCH_BYTES && len - self.bodies.last_len() >= BATCH_BYTES {
             self.close_batch();
         }
     }
 
     fn close_batch(&mut self) {
         if let Some(Batch { start, sealed }) = self.batch.take() {
+            self.bodies.clear();
             set_len(start, &mut self.buffer);
             if sealed {
                 checksum::seal(&mut self.buffer[start..]);

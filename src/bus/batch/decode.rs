@@ -1,152 +1,18 @@
-//! Messages out of a batch.
+//! Reads one message of a batch.
 
 use std::borrow::Cow;
 
-use super::super::error::{BatchFault, BusError};
-use super::super::extension::{self, CARRIER};
-use super::super::header::HEADER_LEN;
+use super::super::error::BatchFault;
 use super::super::message::{
     Counts, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, Totals, flag as frame_flag, kind,
 };
 use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
-use super::{FLAG_SHIFT, HAS_EXTRAS, JOB_MIN_LEN, KIND_MASK, flag};
+use super::{HAS_EXTRAS, JOB_MIN_LEN, flag};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{
     BodyArg, Ctime, Extras, Form, FoundJob, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId,
     Piece, PolicyRow, QueueFigures, Span32, Stamp, UnixMillis,
 };
-
-/// The messages of a batch that were not given out yet. Total over any bytes. After an error there are none, unless the
-/// faulty message had its length in front.
-#[derive(Clone, Debug)]
-pub(crate) struct Entries<'a> {
-    rest: &'a [u8],
-    /// Length of the frame.
-    end: usize,
-    now: UnixMillis,
-    /// Whether the messages inside a carrier are given out, instead of the carrier.
-    pub(in crate::bus) unpacks: bool,
-    /// The unread rows of the carrier with which `rest` begins, if it was read in part.
-    rows: &'a [u8],
-}
-
-impl<'a> Entries<'a> {
-    /// The messages in what follows the header of a frame that arrives now.
-    pub(crate) fn new(bytes: &'a [u8], now: UnixMillis) -> Entries<'a> {
-        Entries { rest: bytes, end: HEADER_LEN + bytes.len(), now, unpacks: true, rows: &[] }
-    }
-}
-
-impl<'a> Iterator for Entries<'a> {
-    type Item = Result<Message<'a>, BusError>;
-
-    fn next(&mut self) -> Option<Result<Message<'a>, BusError>> {
-        loop {
-            let (head, rest) = self.rest.split_first()?;
-            let at = self.end - self.rest.len();
-            let mut input = Input { rest, now: self.now };
-            let (kind, flags) = (u16::from(head & KIND_MASK), head >> FLAG_SHIFT);
-            if kind == kind::WITH_LENGTH {
-                match self.next_with_length(input, at) {
-                    None => continue,
-                    message => return message,
-                }
-            }
-            // A message takes as much room as the longest. The frequent ones are put into the result at once, since moving
-            // them costs more than reading most of them.
-            let fault = match kind {
-                kind::GOTJOB..=kind::DELJOB | kind::WORKING => match input.notice(kind, flags) {
-                    Ok((job, notice)) => {
-                        self.rest = input.rest;
-                        return Some(Ok(Message::Notice { job, notice }));
-                    }
-                    Err(fault) => fault,
-                },
-                kind::END => match input.end(flags) {
-                    Ok((job, end)) => {
-                        self.rest = input.rest;
-                        return Some(Ok(Message::End { job, end }));
-                    }
-                    Err(fault) => fault,
-                },
-                kind::REPLJOB => match input.job() {
-                    Ok(job) => {
-                        self.rest = input.rest;
-                        return Some(Ok(Message::ReplJob {
-                            job,
-                            no_reply: flags & frame_flag::NOREPLY != 0,
-                        }));
-                    }
-                    Err(fault) => fault,
-                },
-                _ => match input.message(kind, flags) {
-                    Ok(message) => {
-                        self.rest = input.rest;
-                        return Some(Ok(message));
-                    }
-                    Err(fault) => fault,
-                },
-            };
-            // Nobody knows where the next message begins.
-            self.rest = &[];
-            return Some(Err(BusError::InBatch { kind, at, fault }));
-        }
-    }
-}
-
-impl<'a> Entries<'a> {
-    /// The message with its length in front that begins `input`; none if this node does not know its kind.
-    fn next_with_length(&mut self, mut input: Input<'a>, at: usize) -> Option<Result<Message<'a>, BusError>> {
-        // Until the length is read, nobody knows where the next message begins.
-        let entry = std::mem::take(&mut self.rest);
-        let (kind, message) = match input.split_off_message() {
-            Ok((kind, mut inside)) => {
-                self.rest = input.rest;
-                if kind == kind::KEPT
-                    && let Some(mut rows) = self.carried_rows(inside.clone())
-                {
-                    let message = extension::unpack(&mut rows);
-                    self.rows = rows.0.rest;
-                    if !self.rows.is_empty() {
-                        self.rest = entry;
-                    }
-                    return message.map(Ok);
-                }
-                (kind, inside.message_with_length(kind).transpose()?)
-            }
-            Err(fault) => (kind::WITH_LENGTH, Err(fault)),
-        };
-        Some(message.map_err(|fault| BusError::InBatch { kind, at, fault }))
-    }
-
-    /// The unread rows of a KEPT message, if it is a well-formed carrier.
-    fn carried_rows(&self, mut kept: Input<'a>) -> Option<Rows<'a>> {
-        if !self.rows.is_empty() {
-            return Some(Rows(Input { rest: self.rows, ..kept }));
-        }
-        let (question, [_whole]) = (kept.number(u64::MAX).ok()?, kept.array().ok()?);
-        if question != CARRIER || !self.unpacks {
-            return None;
-        }
-        let mut rows = Rows(kept.clone());
-        while !rows.0.rest.is_empty() {
-            rows.next()?;
-        }
-        Some(Rows(kept))
-    }
-}
-
-/// The rows of a KEPT message.
-#[derive(Clone)]
-struct Rows<'a>(Input<'a>);
-
-impl<'a> Iterator for Rows<'a> {
-    type Item = (JobId, &'a [u8]);
-
-    fn next(&mut self) -> Option<(JobId, &'a [u8])> {
-        Some((self.0.job_id().ok()?, self.0.name("kept job").ok()?))
-    }
-}
 
 pub(super) type Taken<T> = Result<T, BatchFault>;
 
@@ -158,8 +24,11 @@ pub(super) struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    fn message(&mut self, message_kind: u16, flags: u8) -> Taken<Message<'a>> {
+    pub(super) fn message(&mut self, message_kind: u16, flags: u8, batch: &'a [u8]) -> Taken<Message<'a>> {
         Ok(match message_kind {
+            kind::REPLJOB | kind::SYNCJOB if flags & flag::BODY_APART != 0 => {
+                self.replica(message_kind, flags, batch)?
+            }
             kind::YOURJOBS => Message::YourJobs { jobs: self.jobs()? },
             kind::FAIL => Message::Fail { node: self.node()? },
             kind::NEEDJOBS => {
@@ -180,7 +49,7 @@ impl<'a> Input<'a> {
     }
 
     /// The kind of a message that has its length in front, and what it says.
-    fn split_off_message(&mut self) -> Taken<(u16, Input<'a>)> {
+    pub(super) fn split_off_message(&mut self) -> Taken<(u16, Input<'a>)> {
         let kind = self.number(u64::from(u16::MAX))? as u16;
         let len = u32::from_le_bytes(self.array()?);
         Ok((kind, Input { rest: self.bytes(u64::from(len))?, now: self.now }))
@@ -188,7 +57,7 @@ impl<'a> Input<'a> {
 
     /// A message that had its length in front; none if this node does not know the kind. Bytes that are left over are
     /// fields of a newer version.
-    fn message_with_length(&mut self, message_kind: u16) -> Taken<Option<Message<'a>>> {
+    pub(super) fn message_with_length(&mut self, message_kind: u16) -> Taken<Option<Message<'a>>> {
         Ok(Some(match message_kind {
             kind::HELDBACK => Message::HeldBack {
                 job: self.job_id()?,
@@ -447,7 +316,7 @@ impl<'a> Input<'a> {
         }))
     }
 
-    fn notice(&mut self, message_kind: u16, flags: u8) -> Taken<(JobId, Notice)> {
+    pub(super) fn notice(&mut self, message_kind: u16, flags: u8) -> Taken<(JobId, Notice)> {
         let job = self.job_id()?;
         let notice = match message_kind {
             kind::GOTJOB => Notice::GotJob,
@@ -492,7 +361,7 @@ impl<'a> Input<'a> {
         Ok(jobs)
     }
 
-    fn job(&mut self) -> Taken<JobImage<'a>> {
+    pub(super) fn job(&mut self) -> Taken<JobImage<'a>> {
         let id = self.job_id()?;
         let [state, flags] = self.array()?;
         let form = Form::Message { now: self.now };
@@ -540,7 +409,7 @@ impl<'a> Input<'a> {
         Ok(Span32::new(Millis(self.number(u64::MAX)?)))
     }
 
-    fn name(&mut self, part: &'static str) -> Taken<&'a [u8]> {
+    pub(super) fn name(&mut self, part: &'static str) -> Taken<&'a [u8]> {
         let len = self.number(u64::MAX)?;
         if len > MAX_BULK_LEN as u64 {
             return Err(BatchFault::TooLong { part, len });
