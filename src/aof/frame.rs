@@ -228,6 +228,18 @@ impl Framer {
         out.extend_from_slice(payload);
         self.offset += (FRAME_HEADER_LEN + payload.len()) as u64;
     }
+
+    /// The same for a payload that lies in several places.
+    pub(super) fn frame_parts(&mut self, kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend_from_slice(&[0; FRAME_HEADER_LEN]);
+        parts.iter().for_each(|part| out.extend_from_slice(part));
+        let (header, payload) = out[start..].split_at_mut(FRAME_HEADER_LEN);
+        header.copy_from_slice(
+            &FrameHeader::of(self.salt, self.offset, kind, payload).encode(self.salt, self.offset),
+        );
+        self.offset += (out.len() - start) as u64;
+    }
 }
 
 /// What stands before a payload.
@@ -239,6 +251,7 @@ pub(crate) struct FrameHeader {
 }
 
 impl FrameHeader {
+    #[inline(always)]
     fn of(salt: u64, offset: u64, kind: u8, payload: &[u8]) -> FrameHeader {
         assert_ne!(kind, 0);
         assert!(payload.len() <= super::MAX_PAYLOAD);
@@ -246,6 +259,7 @@ impl FrameHeader {
         FrameHeader { sum, len: payload.len() as u32, kind }
     }
 
+    #[inline(always)]
     fn encode(self, salt: u64, offset: u64) -> [u8; FRAME_HEADER_LEN] {
         let mut bytes = [0; FRAME_HEADER_LEN];
         bytes[..4].copy_from_slice(&self.sum.to_le_bytes());

@@ -2,7 +2,7 @@
 
 use super::frame::{Framer, HEADER_LEN};
 use super::overlap::Overlap;
-use super::shared_bodies::BodySharing;
+use super::shared_bodies::{BodySharing, Framed};
 use super::writer::Seq;
 
 /// Frames for the log at hand, until the writer takes them.
@@ -30,6 +30,29 @@ impl Journal {
         }
         self.seq.0 += self.framer.offset() - before;
         self.seq
+    }
+
+    /// Frames the records of one step. Each payload has two parts, of which the second is a job's body or empty.
+    #[inline]
+    pub(crate) fn append_step<'a>(&mut self, records: impl Iterator<Item = (u8, &'a [u8], &'a [u8])>) {
+        let mut last = None;
+        for (kind, head, body) in records {
+            match body {
+                [] => _ = self.append(kind, head),
+                _ => self.append_with_body(kind, [head, body], &mut last),
+            }
+        }
+    }
+
+    fn append_with_body<'a>(&mut self, kind: u8, parts: [&'a [u8]; 2], last: &mut Option<Framed<'a>>) {
+        let before = self.framer.offset();
+        match &mut self.sharing {
+            Some(sharing) => {
+                *last = sharing.frame_with_body(&mut self.framer, kind, parts, *last, &mut self.buffer)
+            }
+            None => self.framer.frame_parts(kind, &parts, &mut self.buffer),
+        }
+        self.seq.0 += self.framer.offset() - before;
     }
 
     /// How long the log is with all records so far.

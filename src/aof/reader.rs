@@ -6,7 +6,7 @@
 //! How does the reader tell damage from the end? Where no valid frame stands, it looks for the next one. If
 //! there is one, what lies before it is damaged; if there is none, it is the end: a record that was being
 //! written when the power failed, zeros that a file system leaves, an old block. So damage in the middle costs
-//! the records that it hit, and nothing else.
+//! the records that it hit, and nothing else. Only a group that was never synced goes whole: `group.rs`.
 //!
 //! Files of RC1 are told by their first byte. They have no checksums, and bodies may contain anything, so behind
 //! a place that is no record nothing can be trusted: `rc1.rs`.
@@ -14,8 +14,8 @@
 use std::fmt;
 use std::io;
 
-use super::frame::{FRAME_HEADER_LEN, FileHeader, FrameHeader, HEADER_LEN, HeaderError};
-use super::group;
+use super::frame::{FRAME_HEADER_LEN, FileHeader, FileKind, FrameHeader, HEADER_LEN, HeaderError};
+use super::group::{Frames, Group};
 use super::owner::OwnerRecord;
 use super::rc1::{Rc1, Rc1Error};
 use super::record::Record;
@@ -111,6 +111,8 @@ pub struct Reader {
     damage: Option<u64>,
     /// The next frame must stand anywhere behind here, and not here.
     lost: bool,
+    /// The damage at hand has a hole: see `group.rs`.
+    has_hole: bool,
     /// The nodes of the record at hand; kept for its capacity.
     nodes: Vec<NodeId>,
     owner: Option<OwnerRecord>,
@@ -157,7 +159,7 @@ impl Reader {
             }
         }
         match self.format {
-            Some(Format::Framed { header, .. }) => Ok(self.next_frame(header.salt)),
+            Some(Format::Framed { header, .. }) => Ok(self.next_frame(header.salt, header.kind)),
             _ => self.rc1.advance(&mut self.window).map_err(ReadError::Rc1),
         }
     }
@@ -187,20 +189,32 @@ impl Reader {
         }
     }
 
-    fn next_frame(&mut self, salt: u64) -> Next<'_> {
+    fn next_frame(&mut self, salt: u64, kind: FileKind) -> Next<'_> {
         loop {
             let at = self.window.offset();
+            let frames = Frames { salt, at, bytes: self.window.rest() };
             match self.look(salt) {
+                Look::Frame(_) if self.has_hole => {
+                    let Some(len) = frames.rest_of_group().or(self.window.ended().then_some(0)) else {
+                        return Next::NeedMore;
+                    };
+                    self.has_hole = false;
+                    self.window.take(len);
+                }
                 Look::Frame(header) => {
                     self.lost = false;
                     if let Some(from) = self.damage.take() {
                         return Next::Damaged { at: from, len: at - from };
                     }
-                    if !group::is_incomplete(salt, at, header, self.window.rest()) {
-                        return self.record(header);
+                    match frames.group(header) {
+                        Group::Kept => return self.record(header),
+                        Group::Incomplete if !self.window.ended() => return Next::NeedMore,
+                        Group::Incomplete => return Next::End { at, tail: self.window.end_offset() - at },
+                        Group::Torn(len) => {
+                            self.damage = Some(at);
+                            self.window.take(len);
+                        }
                     }
-                    let tail = self.window.end_offset() - at;
-                    return if self.window.ended() { Next::End { at, tail } } else { Next::NeedMore };
                 }
                 // A header that was reached frame by frame can be trusted. One that was found by searching is,
                 // once in 16 million, none: its length must not make us skip anything.
@@ -214,6 +228,7 @@ impl Reader {
                     return Next::End { at, tail: self.window.end_offset() - at };
                 }
                 Look::BadPayload(_) | Look::Nothing | Look::Cut => {
+                    self.has_hole |= !self.lost && kind == FileKind::Log && frames.is_hole(0);
                     self.damage.get_or_insert(at);
                     self.lost = true;
                     self.window.take(1);

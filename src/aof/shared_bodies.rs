@@ -82,40 +82,63 @@ pub(super) struct BodySharing {
     recent: RecentBodies,
     /// By a body's checksum: its frame, and how many records use it.
     by_checksum: BTreeMap<u32, (u64, u32)>,
-    payload: Vec<u8>,
+}
+
+/// A body that was just framed. The next record with the very same bytes needs no checksum and no comparison.
+#[derive(Clone, Copy)]
+pub(super) struct Framed<'a> {
+    body: &'a [u8],
+    checksum: u32,
+    source: u64,
 }
 
 impl BodySharing {
     #[inline(never)]
     pub(super) fn frame(&mut self, framer: &mut Framer, kind: u8, payload: &[u8], out: &mut Vec<u8>) {
-        let is_shared = |body: &&[u8]| LENGTHS.contains(&body.len()) && payload.len() < MAX_PAYLOAD;
-        let Some(body) = derived_body(kind, payload).filter(is_shared) else {
-            return framer.frame(kind, payload, out);
-        };
-        let (checksum, BodySharing { recent, by_checksum, payload: framed }) = (crc32c::crc32c(body), self);
-        framed.clear();
-        framed.push(kind);
-        match by_checksum.get_mut(&checksum) {
-            Some((source, uses)) if *uses < MOST_USES && recent.get(*source) == Some(body) => {
-                *uses += 1;
-                framed.extend_from_slice(&payload[..payload.len() - body.len()]);
-                framed.extend_from_slice(&source.to_le_bytes());
-                framer.frame(WITHOUT_BODY, framed, out);
-            }
-            _ => {
-                by_checksum.insert(checksum, (framer.offset(), 1));
-                recent.add(framer.offset(), body, |offset, body| {
-                    let checksum = crc32c::crc32c(body);
-                    if by_checksum.get(&checksum).is_some_and(|(source, _)| *source == offset) {
-                        by_checksum.remove(&checksum);
-                    }
-                });
-                framed.extend_from_slice(payload);
-                framer.frame(WITH_BODY, framed, out);
-            }
+        let Some(body) = derived_body(kind, payload) else { return framer.frame(kind, payload, out) };
+        self.frame_with_body(framer, kind, payload.split_at(payload.len() - body.len()).into(), None, out);
+    }
+
+    /// Frames the record of a job, which is given up to its body, and that body. `last` is the result of an earlier call.
+    pub(super) fn frame_with_body<'a>(
+        &mut self,
+        framer: &mut Framer,
+        kind: u8,
+        [head, body]: [&'a [u8]; 2],
+        last: Option<Framed<'a>>,
+        out: &mut Vec<u8>,
+    ) -> Option<Framed<'a>> {
+        let fits = LENGTHS.contains(&body.len()) && head.len() + body.len() < MAX_PAYLOAD;
+        if !fits || derived_body(kind, head).is_none() {
+            framer.frame_parts(kind, &[head, body], out);
+            return None;
         }
-        framed.clear();
-        framed.shrink_to(WINDOW);
+        let (last, BodySharing { recent, by_checksum }) =
+            (last.filter(|last| std::ptr::eq(last.body, body)), self);
+        let checksum = last.map_or_else(|| crc32c::crc32c(body), |last| last.checksum);
+        let has_body = |source| {
+            recent
+                .get(source)
+                .is_some_and(|known| last.is_some_and(|last| last.source == source) || known == body)
+        };
+        if let Some((source, uses)) = by_checksum.get_mut(&checksum)
+            && *uses < MOST_USES
+            && has_body(*source)
+        {
+            *uses += 1;
+            framer.frame_parts(WITHOUT_BODY, &[&[kind], head, &source.to_le_bytes()], out);
+            return Some(Framed { body, checksum, source: *source });
+        }
+        let source = framer.offset();
+        by_checksum.insert(checksum, (source, 1));
+        recent.add(source, body, |offset, body| {
+            let checksum = crc32c::crc32c(body);
+            if by_checksum.get(&checksum).is_some_and(|(source, _)| *source == offset) {
+                by_checksum.remove(&checksum);
+            }
+        });
+        framer.frame_parts(WITH_BODY, &[&[kind], head, body], out);
+        Some(Framed { body, checksum, source })
     }
 }
 

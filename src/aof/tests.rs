@@ -154,6 +154,24 @@ fn damage_in_a_group_costs_its_record_only() {
 }
 
 #[test]
+fn a_group_with_a_block_that_a_power_loss_left_empty_is_skipped_whole() {
+    let group = [vec![group::mark(6)], jobs(6), vec![group::mark(0)]].concat();
+    let (whole, places) = file(&[jobs(1), group.clone(), jobs(2), group].concat());
+    for (from, to) in (1..7).flat_map(|from| (from + 1..9).map(move |to| (from, to))) {
+        for (offset, piece) in [(0, 100), (5, whole.len()), (20, 7)] {
+            let mut bytes = whole.clone();
+            bytes[places[from] as usize + offset..places[to] as usize + 15].fill(0);
+            let kept = read(&bytes, piece).unwrap().places();
+            assert!(!kept.iter().any(|at| places[2..8].contains(at)), "{from}+{offset}..{to}: {kept:?}");
+            assert!(
+                kept[0] == places[0] && kept.ends_with(&places[9..19]),
+                "{from}+{offset}..{to}: {kept:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn what_an_earlier_release_wrote_behind_a_torn_group_stays() {
     let (bytes, places) =
         file(&[vec![group::mark(9)], jobs(1), vec![Record::Slots { key: [1, 2] }], jobs(1)].concat());

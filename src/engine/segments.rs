@@ -84,7 +84,7 @@ impl<'a> Segments<'a> {
         self.0.footprint()
     }
 
-    /// Whether so many jobs have equal bodies that the append-only file should store those once.
+    /// Whether so many jobs have equal bodies, or may have soon, that the append-only file should store those once.
     pub(crate) fn are_bodies_worth_sharing(self) -> bool {
         self.0.are_bodies_worth_sharing()
     }

@@ -176,6 +176,7 @@ fn the_bodies_of_a_topic_are_stored_once() {
         let (_server, mut client) = start(dir, "--maxmemory 100mb");
         for queue in 0..20 {
             assert_eq!(take(&mut client, &format!("q{queue}"), 400), Vec::from_iter(0..400));
+            client.run(&format!("QUNBIND topic q{queue}"));
         }
         rewrite(&mut client);
         assert_eq!(major_version(dir), 1);

@@ -409,33 +409,9 @@ impl Effects {
         }
     }
 
-    /// What is to be appended to the append-only file: kinds and payloads of records. It must be appended before any
-    /// other effect is performed.
-    pub fn appended(&self) -> impl Iterator<Item = (u8, &[u8])> {
-        let mut rest = &self.appended.bytes[..];
-        self.appended.records.iter().map(move |(kind, len)| {
-            let (payload, behind) = rest.split_at(*len as usize);
-            rest = behind;
-            (*kind, payload)
-        })
-    }
-
     /// What replies, and messages that confirm something, must wait for.
     pub fn hold(&self) -> Hold {
         self.appended.hold
-    }
-
-    /// Takes records over; `log` is empty afterwards.
-    pub(crate) fn append(&mut self, log: &mut Appended) {
-        let (hold, weight) = (self.appended.hold.max(log.hold), self.appended.weight.max(log.weight));
-        if self.appended.records.is_empty() {
-            std::mem::swap(&mut self.appended, log);
-        } else {
-            self.appended.records.append(&mut log.records);
-            self.appended.bytes.append(&mut log.bytes);
-        }
-        (self.appended.hold, self.appended.weight) = (hold, weight);
-        log.clear();
     }
 
     /// Bytes held for rows: what the shell counts while a large reply is being written.

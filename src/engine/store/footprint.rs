@@ -19,6 +19,8 @@ const OWNER_RECORD_BYTES: u64 = 64;
 const END_BYTES: u64 = 96;
 /// From so many bytes of repeated bodies on, the file stores them once. Below that, it keeps the format of earlier releases.
 const SHARING_FROM: usize = 4 << 20;
+/// The same for so many bindings. Changing the format takes a rewrite, and their first fan-outs would not wait for it.
+const SHARING_FROM_BINDINGS: usize = 8;
 
 /// Estimated bytes in the append-only file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,6 +81,7 @@ impl Store {
 
     pub(crate) fn are_bodies_worth_sharing(&self) -> bool {
         self.memory.repeated_body_bytes() >= SHARING_FROM
+            || self.queues.policies.bound_queues().nth(SHARING_FROM_BINDINGS - 1).is_some()
     }
 
     /// Whether most memory holds something else than bodies, so that spilling cannot help.

@@ -8,12 +8,14 @@
 //! The records of a step with several new jobs form a group, so that a crash leaves no part of a batch.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use super::Store;
 use super::failures::FAILURE_TAGS;
 use super::job::Job;
 use super::phase::Phase;
 use crate::aof::{Acked, Entry, JobRecord, Record, Standing};
+use crate::engine::api::body::JobBody;
 use crate::engine::api::effect::{Appended, Effects, Hold};
 use crate::engine::api::input::Persistence;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
@@ -213,7 +215,14 @@ impl Store {
                     log.add(&failures_record(job.id, self.jobs.extras(job)), Hold::Policy);
                 }
             } else {
-                self.with_record(job, &mut nodes, |record| log.add(&record, Hold::Policy));
+                self.with_record(job, &mut nodes, |mut record| match (&mut record, &job.body) {
+                    (Record::Job(JobRecord { image, .. }), JobBody::Shared(body)) => {
+                        image.body = BodyArg::Borrowed(b"");
+                        log.add(&record, Hold::Policy);
+                        log.add_body(Arc::clone(body));
+                    }
+                    _ => log.add(&record, Hold::Policy),
+                });
             }
             if (change != Change::Standing || !known) && (job.is_shared() || job.is_dummy()) {
                 self.owner_record(job, known).iter().for_each(|record| log.add_owner(record, Hold::No));

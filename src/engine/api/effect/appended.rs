@@ -1,13 +1,19 @@
 //! The records of a step, and what its output waits for.
 
+use std::sync::{Arc, OnceLock};
+
 use super::{Effects, Hold};
 use crate::aof::{OwnerRecord, Record, group};
 
 /// Records for the append-only file, encoded.
 #[derive(Debug, Default)]
 pub(crate) struct Appended {
-    pub(super) records: Vec<(u8, u32)>,
+    records: Vec<(u8, u32)>,
     pub(super) bytes: Vec<u8>,
+    /// The bodies with which records end, by the number of the record. A fan-out would otherwise copy one for each queue.
+    bodies: Vec<(usize, Arc<Vec<u8>>)>,
+    /// The records with those bodies, for callers that need each in one piece. The box keeps `Effects` free of inner mutability.
+    joined: Option<Box<OnceLock<Vec<Vec<u8>>>>>,
     pub(super) hold: Hold,
     /// The greatest among the records that are waited for.
     pub(super) weight: Weight,
@@ -27,6 +33,11 @@ impl Appended {
         record.encode(&mut self.bytes);
         self.records.push((record.kind(), (self.bytes.len() - before) as u32));
         self.hold(hold);
+    }
+
+    /// The last record is that of a job with an empty body, and this is its body.
+    pub(crate) fn add_body(&mut self, body: Arc<Vec<u8>>) {
+        self.bodies.push((self.records.len() - 1, body));
     }
 
     pub(crate) fn add_owner(&mut self, record: &OwnerRecord, hold: Hold) {
@@ -63,6 +74,9 @@ impl Appended {
     pub(super) fn clear(&mut self) {
         self.records.clear();
         self.bytes.clear();
+        if !self.bodies.is_empty() {
+            (self.bodies, self.joined) = Default::default();
+        }
         (self.hold, self.weight) = (Hold::No, Weight::None);
     }
 }
@@ -90,6 +104,57 @@ impl Weight {
 }
 
 impl Effects {
+    /// What is to be appended to the append-only file: kinds and payloads of records. It must be appended before any
+    /// other effect is performed.
+    pub fn appended(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let join = || {
+            let parts = self.appended_parts().filter(|(.., body)| !body.is_empty());
+            parts.map(|(_, head, body)| [head, body].concat()).collect()
+        };
+        let mut joined =
+            self.appended.joined.as_ref().map(|joined| joined.get_or_init(join)).into_iter().flatten();
+        self.appended_parts().map(move |(kind, head, body)| match body {
+            [] => (kind, head),
+            _ => (kind, &joined.next().expect("each record with a body is joined")[..]),
+        })
+    }
+
+    /// The same without copying: each payload has two parts, of which the second is a job's body or empty.
+    #[inline]
+    pub(crate) fn appended_parts(&self) -> impl Iterator<Item = (u8, &[u8], &[u8])> {
+        let (mut rest, mut bodies) = (&self.appended.bytes[..], &self.appended.bodies[..]);
+        self.appended.records.iter().enumerate().map(move |(number, (kind, len))| {
+            let (head, behind) = rest.split_at(*len as usize);
+            rest = behind;
+            match bodies {
+                [(of, body), later @ ..] if *of == number => {
+                    bodies = later;
+                    (*kind, head, &body[..])
+                }
+                _ => (*kind, head, &[][..]),
+            }
+        })
+    }
+
+    /// Takes records over; `log` is empty afterwards.
+    pub(crate) fn append(&mut self, log: &mut Appended) {
+        let own = &mut self.appended;
+        (own.hold, own.weight) = (own.hold.max(log.hold), own.weight.max(log.weight));
+        let earlier = own.records.len();
+        if !log.bodies.is_empty() {
+            own.bodies.extend(log.bodies.drain(..).map(|(of, body)| (earlier + of, body)));
+            own.joined = Some(Box::default());
+        }
+        if earlier == 0 {
+            std::mem::swap(&mut own.records, &mut log.records);
+            std::mem::swap(&mut own.bytes, &mut log.bytes);
+        } else {
+            own.records.append(&mut log.records);
+            own.bytes.append(&mut log.bytes);
+        }
+        log.clear();
+    }
+
     /// Whether the step has ended jobs, and has logged nothing whose loss would be worse than their redelivery.
     #[inline]
     pub(crate) fn only_ends_jobs(&self) -> bool {

@@ -70,9 +70,7 @@ impl Storage {
     #[inline]
     pub(in crate::net) fn append(&mut self, effects: &Effects) -> Hold {
         let Some(file) = self.aof.file.as_mut() else { return Hold::NONE };
-        for (kind, payload) in effects.appended() {
-            file.journal.append(kind, payload);
-        }
+        file.journal.append_step(effects.appended_parts());
         let position = file.journal.seq();
         let hold = Hold::of_step(effects.hold(), position, file.policy, file.failure.is_some());
         if hold.needs_sync() {

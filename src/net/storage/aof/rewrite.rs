@@ -200,13 +200,19 @@ impl OpenFile {
             );
             rewrites.asked = true;
         }
-        let shares_bodies = engine.segments().are_bodies_worth_sharing();
-        // Only a new log can have the format for that.
-        rewrites.asked |=
-            shares_bodies && !self.journal.shares_bodies() && percentage > 0 && self.failure.is_none();
-        if rewrites.asked && now >= rewrites.not_before {
+        self.ask_for_shared_bodies(config, engine);
+        if self.rewrites.asked && now >= self.rewrites.not_before {
             self.begin_rewrite(config, engine, now);
         }
+    }
+
+    /// Only a new log can have the format for shared bodies. Until it is there, a fan-out writes its body for each queue.
+    fn ask_for_shared_bodies(&mut self, config: &Configuration, engine: &Engine) {
+        self.rewrites.asked |= !self.journal.shares_bodies()
+            && self.rewrites.running.is_none()
+            && config.auto_aof_rewrite_percentage > 0
+            && self.failure.is_none()
+            && engine.segments().are_bodies_worth_sharing();
     }
 
     fn begin_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
@@ -344,6 +350,13 @@ impl Storage {
     ) {
         if let Some(file) = &mut self.aof.file {
             file.consider_rewrite(config, engine, now);
+        }
+    }
+
+    /// Asks for a rewrite if the log needs another format.
+    pub(in crate::net) fn check_format(&mut self, engine: &Engine, config: &Configuration) {
+        if let Some(file) = &mut self.aof.file {
+            file.ask_for_shared_bodies(config, engine);
         }
     }
 
