@@ -5,8 +5,9 @@ use std::io::{Read as _, Write as _};
 use disque::resp::Value;
 
 use crate::http::Http;
-use crate::support::{Connection, Server, request};
-use crate::tools::{bodies, peak_rss_kib, text, wait_blocked, wait_until};
+use crate::spill;
+use crate::support::{Connection, Scratch, Server, request};
+use crate::tools::{bodies, info_number, peak_rss_kib, text, wait_blocked, wait_until};
 
 const TOO_LARGE: &str = "ERR The reply would exceed maxmemory-clients; ask for less at once";
 const JSON: &str = "Content-Type: application/json\r\n";
@@ -136,6 +137,34 @@ fn a_command_that_would_log_more_than_maxmemory_at_once_is_refused() {
     }
     assert_eq!(client.run("QLEN q"), Value::Int(5000));
     assert_peak_below(&server, 80);
+}
+
+#[test]
+fn a_burst_of_fan_outs_copies_no_body_for_each_queue_on_its_way_to_the_aof() {
+    let dir = Scratch::new();
+    let (server, mut client) = spill::start(dir.path(), "--maxmemory 64mb");
+    (0..100).for_each(|queue| _ = client.run(&format!("QBIND topic q{queue}")));
+    wait_until("the format changes", || spill::major_version(dir.path()) == 4);
+    let bodies: String = (0..120).map(|number| format!(" {number:020000}")).collect();
+    let words = format!("ADDJOBS topic 0 BODIES{bodies}");
+    assert!(matches!(client.run(&words), Value::Array(_)));
+    wait_until("all are queued", || client.run("QLEN q99") == Value::Int(120));
+    assert_peak_below(&server, 80);
+}
+
+#[test]
+fn a_topic_spills_each_body_once() {
+    let dir = Scratch::new();
+    let (_server, mut client) = spill::start(dir.path(), "--maxmemory 8mb");
+    (0..50).for_each(|queue| _ = client.run(&format!("QBIND topic q{queue}")));
+    let body = |number: usize| format!("{number:060000}");
+    for number in 0..100 {
+        assert!(text(&client.run(&format!("ADDJOB topic {} 0", body(number)))).starts_with("D-"));
+    }
+    wait_until("bodies have spilled", || info_number(&mut client, "spill_bodies") >= 1000);
+    let size = info_number(&mut client, "spill_disk_bytes");
+    assert!(size < 2 * 100 * 60_000, "the segments have {size} bytes");
+    assert_eq!(bodies(&client.run("GETJOB COUNT 3 FROM q49")), Vec::from_iter((0..3).map(body)));
 }
 
 #[test]

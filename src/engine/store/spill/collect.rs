@@ -11,6 +11,8 @@ use crate::types::{Ctime, JobId, SpilledBody};
 
 /// The most bodies in a segment. It bounds the time for building one.
 const MOST_BODIES: u64 = 8192;
+/// The most owners of them, when jobs share their bodies.
+const MOST_OWNERS: usize = 4 * MOST_BODIES as usize;
 /// How many slots, and how many outcomes, one piece looks at.
 const SLOTS_AT_ONCE: u64 = 4096;
 const OUTCOMES_AT_ONCE: usize = 1024;
@@ -58,6 +60,17 @@ fn is_resident(source: BodySource<'_>, limits: &SpillLimits) -> bool {
     !matches!(source, BodySource::Spilled(_)) && source.len() >= limits.shortest
 }
 
+/// What is equal for the owners of one body: its address or its place. Nothing depends on the value of an address.
+type Identity = Result<usize, SpilledBody>;
+
+fn identity(source: BodySource<'_>) -> Option<Identity> {
+    match source {
+        BodySource::Bytes(_) => None,
+        BodySource::Shared(bytes) => Some(Ok(std::sync::Arc::as_ptr(bytes).addr())),
+        BodySource::Spilled(at) => Some(Err(at)),
+    }
+}
+
 #[derive(Debug, Default)]
 enum Stage {
     /// From this slot on.
@@ -78,6 +91,10 @@ pub(super) struct Collector {
     /// With queue and creation time, so that workers read a segment from front to back.
     found: Vec<((u32, Ctime), Owner)>,
     weight: u64,
+    /// The found bodies of derived jobs. Other jobs may share them, and a body frees its memory only when all have spilled.
+    shared: BTreeSet<Identity>,
+    /// The segment is full, and such jobs are looked for from this slot on.
+    sharers_from: Option<u64>,
 }
 
 /// A segment, and the index of each owner's body in it.
@@ -120,7 +137,9 @@ impl Collector {
         if let Some(source) = source.filter(|source| self.wants(*source, search.limits))
             && search.taken.insert(owner)
         {
-            self.weight += weight(source.len(), search.limits);
+            let is_repeated = search.store.id_of(owner).may_be_derived()
+                && identity(source).is_some_and(|identity| !self.shared.insert(identity));
+            self.weight += weight(if is_repeated { 0 } else { source.len() }, search.limits);
             self.found.push((order, owner));
         }
         self.weight < search.limits.segment_bytes
@@ -128,13 +147,37 @@ impl Collector {
 
     /// Does a piece of the search. True if it is time to build a segment.
     pub(super) fn go_on(&mut self, search: &mut Search<'_>) -> bool {
+        if let Some(cursor) = self.sharers_from {
+            return self.take_sharers(cursor, search);
+        }
         self.stage = match std::mem::take(&mut self.stage) {
             Stage::Jobs(cursor) => self.visit_jobs(cursor, search),
             Stage::AllOutcomes(place) => self.visit_outcomes(place, search),
             Stage::ListedOutcomes(ids) => self.visit_listed(ids, search),
             Stage::Idle => Stage::Idle,
         };
-        self.weight >= search.limits.segment_bytes || (!self.is_searching() && !self.found.is_empty())
+        let is_full = self.weight >= search.limits.segment_bytes;
+        match self.stage {
+            Stage::Jobs(cursor) if is_full && !self.shared.is_empty() => self.take_sharers(cursor, search),
+            _ => is_full || (!self.is_searching() && !self.found.is_empty()),
+        }
+    }
+
+    /// Takes the jobs of one piece whose bodies are found already. True if there are probably no more: those of one fan-out got the
+    /// lowest free slots.
+    fn take_sharers(&mut self, cursor: u64, search: &mut Search<'_>) -> bool {
+        let before = self.found.len();
+        let next = search.store.jobs.scan(cursor, SLOTS_AT_ONCE as usize, |JobIndex(slot), job| {
+            let is_found =
+                body_of_job(job).and_then(identity).is_some_and(|body| self.shared.contains(&body));
+            if is_found && search.taken.insert(Owner::Job(slot)) {
+                self.found.push(((job.queue.0, job.ctime), Owner::Job(slot)));
+            }
+            true
+        });
+        self.sharers_from =
+            (next != 0 && (before + 1..MOST_OWNERS).contains(&self.found.len())).then_some(next);
+        self.sharers_from.is_none()
     }
 
     fn visit_jobs(&mut self, mut cursor: u64, search: &mut Search<'_>) -> Stage {
@@ -190,6 +233,7 @@ impl Collector {
         let (store, limits) = (search.store, search.limits);
         let mut found = std::mem::take(&mut self.found);
         found.sort_unstable();
+        self.shared.clear();
         let mut bodies = Vec::with_capacity(found.len());
         for (order, owner) in found {
             match store.body_of(owner).filter(|source| self.wants(*source, limits)) {
@@ -214,13 +258,7 @@ impl Collector {
                 self.found.push((order, owner));
                 continue;
             }
-            // An address only identifies a body: nothing depends on its value.
-            let identity = match source {
-                BodySource::Bytes(_) => None,
-                BodySource::Shared(bytes) => Some(Ok(std::sync::Arc::as_ptr(bytes).addr())),
-                BodySource::Spilled(at) => Some(Err(at)),
-            };
-            let index = match identity {
+            let index = match identity(source) {
                 Some(identity) => *shared.entry(identity).or_insert_with(|| segment.add(source)),
                 None => segment.add(source),
             };
