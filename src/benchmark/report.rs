@@ -113,7 +113,7 @@ impl Findings {
         if voids > 0 {
             self.warnings.push(format!(
                 "{voids} answers say that nothing was done; is another client using the queue? (A few go with --nodes: \
-                 jobs wander between them.)"
+                 jobs move between them.) Jobs that --job-options holds back stay in the queue; QPURGE removes them."
             ));
         }
         if cost.operations == 0 {

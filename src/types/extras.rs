@@ -414,6 +414,7 @@ impl<'a> Extras<'a> {
             REPLACES,
             REPEATABLE,
             PROGRESS,
+            PART_OF,
         ] {
             if list.get(tag).is_some() {
                 list.remove(tag);

@@ -121,6 +121,14 @@ fn each_kind_of_change_has_one_owner() {
 }
 
 #[test]
+fn the_store_sends_no_message() {
+    for (file, line) in lines().into_iter().filter(|(file, _)| file.starts_with("store/")) {
+        let ways = ["Message", "Outgoing", "Notice", "nodes.send"];
+        assert!(!ways.iter().any(|way| line.contains(way)), "{file}: {line}");
+    }
+}
+
+#[test]
 fn every_layer_is_described() {
     let page =
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/engine.md"))

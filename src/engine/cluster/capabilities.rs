@@ -2,6 +2,8 @@
 
 use super::Cluster;
 use crate::bus::Features;
+use crate::bus::internal::Message;
+use crate::engine::api::effect::Effects;
 use crate::types::NodeSet;
 
 impl Cluster {
@@ -36,6 +38,22 @@ impl Cluster {
         let lacks = |node| self.table[node].last_features.is_some_and(|known| !known.contains(features));
         self.members().iter().any(lacks)
             || !self.those_known_without(features).union(self.those_of_rc1()).is_empty()
+    }
+
+    /// Sends a message to those of these nodes that have the features that it needs.
+    pub(crate) fn send_if_supported(
+        &mut self,
+        nodes: NodeSet,
+        message: &Message<'static>,
+        out: &mut Effects,
+    ) {
+        let able = self.able_to_read(nodes, message);
+        self.send_all(able, message, out);
+    }
+
+    /// Those of these nodes that have the features that a message needs.
+    pub(crate) fn able_to_read(&self, nodes: NodeSet, message: &Message<'_>) -> NodeSet {
+        message.needs().map_or(nodes, |features| nodes.intersection(self.those_with(features)))
     }
 
     /// More than half of the members.

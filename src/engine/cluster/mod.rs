@@ -17,6 +17,7 @@ mod node_table;
 pub(super) mod placement;
 mod presence;
 mod seeds;
+mod strangers;
 #[cfg(test)]
 mod tests;
 

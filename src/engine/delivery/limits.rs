@@ -110,7 +110,7 @@ impl Delivery {
         if has_unused {
             let queue = store.queues.name(name).to_vec();
             match store.nodes.find_member(&home).filter(|_| home != me) {
-                Some(node) if queue.len() <= extras::MAX_ENDED_IN => store.send_if_supported(
+                Some(node) if queue.len() <= extras::MAX_ENDED_IN => store.nodes.send_if_supported(
                     NodeSet::only(node),
                     &Message::PermitUnused { queue: queue.into() },
                     out,
@@ -163,7 +163,7 @@ impl Delivery {
             && store.queues.name(name).len() <= extras::MAX_ENDED_IN
         {
             let exhausted = Message::PermitsExhausted { queue: store.queues.name(name).to_vec().into() };
-            store.send_if_supported(NodeSet::only(node), &exhausted, out);
+            store.nodes.send_if_supported(NodeSet::only(node), &exhausted, out);
         }
     }
 
@@ -270,7 +270,7 @@ fn pace_record_id(store: &Store, name: QueueId) -> Option<JobId> {
 fn record_pace(store: &mut Store, id: JobId, until: UnixMillis, out: &mut Effects) {
     let extras = Extras::NONE.with(PLACE, &until.0.to_le_bytes());
     store.put_outcome(id, until, extras.clone());
-    store.send_if_supported(
+    store.nodes.send_if_supported(
         store.nodes.members(),
         &Message::Outcome { job: id, left: until.since(store.rt.now), extras },
         out,
@@ -284,7 +284,7 @@ fn repeat_pace(store: &mut Store, name: QueueId, nodes: NodeSet, out: &mut Effec
     {
         let pace =
             Message::Outcome { job: id, left: pace.until.since(store.rt.now), extras: pace.extras.clone() };
-        store.send_if_supported(nodes, &pace, out);
+        store.nodes.send_if_supported(nodes, &pace, out);
     }
 }
 

@@ -76,5 +76,5 @@ fn send_ends(store: &mut Store, node: NodeIndex, pass: &mut JobScan, out: &mut E
 
 fn answer(store: &mut Store, node: NodeIndex, follows_policies: bool, out: &mut Effects) {
     let reply = Message::ProbeReply { follows_policies, reached: store.nodes.reachable().len() };
-    store.send_if_supported(NodeSet::only(node), &reply, out);
+    store.nodes.send_if_supported(NodeSet::only(node), &reply, out);
 }

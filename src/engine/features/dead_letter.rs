@@ -21,6 +21,7 @@ use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::lifecycle::create::Draft;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::outcomes::successor_of;
+use crate::engine::store::phase::Phase;
 use crate::types::extras::{
     self, DEAD_LETTER, DIED_IN, DYING, FIRST_RETRY, FIRST_TTL, FOR_NOW, PREPARED, Pairs, STAYED, STAYS,
     TARGETS,
@@ -134,8 +135,9 @@ pub(super) fn dead_letter_expired(
     let job = &store.jobs[index];
     let extras = store.jobs.extras_at(index);
     let is_expected = store.policy(job.queue).dead_letters_expired(extras) || extras.get(DYING).is_some();
-    let (is_limited, has_failed) =
-        (retry::retry_rules(store, index).max_deliveries > 0, store.failures(index) > 0);
+    let is_limited = retry::retry_rules(store, index).max_deliveries > 0;
+    // No worker gets a topic's job, which has another use for `nacks`.
+    let has_failed = store.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
         && can_die(store, job)
         && !store.is_purged(job)

@@ -139,16 +139,17 @@ impl Forwards {
         None
     }
 
-    /// Runs a command without arguments at the job's owner, wherever that is.
+    /// Runs a command, which may have a span, at the job's owner, wherever that is.
     pub(super) fn run_at_owner(
         &mut self,
         cx: &mut Context<'_>,
         commands: &mut JobCommands,
         id: JobId,
         caller: Caller,
-        word: &[u8],
+        (word, span): (&[u8], Option<Millis>),
     ) {
-        let (store, command) = (&*cx.store, WorkerCommand(Extras::NONE.with(COMMAND, word)));
+        let (store, mut command) = (&*cx.store, WorkerCommand(Extras::NONE.with(COMMAND, word)));
+        span.iter().for_each(|span| command.0.set(SPAN, &span.0.to_le_bytes()));
         // An at-most-once job cannot be acquired.
         let is_elsewhere =
             !id.is_at_least_once() && store.jobs.find(&id).is_some_and(|index| !store.jobs[index].is_owned());
@@ -172,7 +173,7 @@ impl Forwards {
         let request = self.rounds.begin(Some(worker), asked, asked, deadline);
         self.rounds.reply(request, NodeIndex::MYSELF, |_| {});
         store.rt.work_by(deadline);
-        store.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
+        store.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
     }
 
     /// A holder has answered, or none will.
@@ -180,7 +181,12 @@ impl Forwards {
         let client = match worker.caller {
             Caller::Client(client) => client,
             Caller::Key(key) => {
-                return store.emit(replacing::answer(key, worker.id, &reply.unwrap_or(Reply::NoJob)));
+                return store.emit(replacing::answer(
+                    key,
+                    worker.id,
+                    &reply.unwrap_or(Reply::NoJob),
+                    store.rt.now,
+                ));
             }
             _ => return,
         };
@@ -210,9 +216,9 @@ impl Forwards {
             Gathered::Partial(worker, silent) => (worker, silent),
         };
         let Some(mut worker) = worker else { return };
-        // A member without a link may be restarting, with the job in its AOF.
+        // A member without a link may be restarting, with the job in its AOF. A node that joins does not know all members yet.
         let able = store.nodes.members().intersection(store.nodes.those_maybe_with(Features::EXTENSIONS));
-        worker.was_silent |= !silent.is_empty() || !peers(store).contains_all(able);
+        worker.was_silent |= !silent.is_empty() || !peers(store).contains_all(able) || store.rt.is_joining;
         let legacy = if silent.is_empty() {
             silent
         } else {
@@ -319,7 +325,7 @@ impl JobCommands {
             return self.submit(cx, id, caller, Act::Worker(WorkerCommand(command.to_static())));
         }
         let result = if job.is_some() { Extras::NONE.with(HOLDER, b"") } else { Extras::NONE };
-        cx.store.send_if_supported(
+        cx.store.nodes.send_if_supported(
             NodeSet::only(sender),
             &Message::Forwarded { job: id, request, result },
             cx.out,
@@ -350,7 +356,7 @@ pub(super) fn send_result(
         _ => Extras::NONE,
     };
     let to = store.nodes.find_member(to).map_or(NodeSet::EMPTY, NodeSet::only);
-    store.send_if_supported(to, &Message::Forwarded { job, request, result }, out);
+    store.nodes.send_if_supported(to, &Message::Forwarded { job, request, result }, out);
 }
 
 fn peers(store: &Store) -> NodeSet {
@@ -407,6 +413,7 @@ impl WorkerCommand {
             b"working" => FencedAct::Working { lease: span },
             replacing::SUSPEND => return replacing::suspend(cx.store, &id),
             replacing::RESUME => return replacing::resume(cx.store, &id),
+            replacing::RESCHEDULE => return replacing::reschedule(cx.store, &id, span.unwrap_or(Millis(0))),
             VERIFY => {
                 let job = cx.store.jobs.find(&id).filter(|job| cx.store.jobs[*job].phase != Phase::Ended);
                 let is_current =

@@ -211,7 +211,7 @@ impl JobCommands {
                 }
             }
             Caller::Node { id, request } => fencing::send_result(cx.store, &id, job, request, &reply, cx.out),
-            Caller::Key(key) => cx.store.emit(replacing::answer(key, job, &reply)),
+            Caller::Key(key) => cx.store.emit(replacing::answer(key, job, &reply, cx.store.rt.now)),
             Caller::Nobody => {}
         }
     }

@@ -229,7 +229,7 @@ impl Wait {
 
     fn probe(&mut self, store: &mut Store, out: &mut Effects) {
         let awaited = store.nodes.linked().without(self.synced);
-        store.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
+        store.nodes.send_if_supported(awaited, &Message::Probe { follows_policies: false }, out);
         if self.repeat_at <= store.rt.now {
             self.repeat_at = store.rt.now + SILENCE;
             awaited.intersection(self.asked).iter().for_each(|peer| ask_for_everything(store, peer, out));
@@ -244,5 +244,5 @@ impl Wait {
 
 fn ask_for_everything(store: &mut Store, peer: NodeIndex, out: &mut Effects) {
     gossip::ask_for_policies(store, peer, out);
-    store.send_if_supported(NodeSet::only(peer), &Message::Probe { follows_policies: true }, out);
+    store.nodes.send_if_supported(NodeSet::only(peer), &Message::Probe { follows_policies: true }, out);
 }

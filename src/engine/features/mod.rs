@@ -32,6 +32,7 @@ use fencing::Forwards;
 use history::read::Readings;
 use history::replay::Replays;
 use joining::Joining;
+use qconf::deletions::Deletions;
 use qconf::transfers::Transfers;
 use query::global::Questions;
 use schedules::Schedules;
@@ -60,4 +61,5 @@ pub(crate) struct FeatureSet {
     pub(crate) commands: job_commands::JobCommands,
     pub(crate) joining: Joining,
     pub(crate) transfers: Transfers,
+    pub(crate) deletions: Deletions,
 }

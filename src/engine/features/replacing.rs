@@ -4,27 +4,42 @@ use super::FeatureSet;
 use super::job_commands::{Caller, Context};
 use crate::engine::api::reply::Reply;
 use crate::engine::runtime::event::{Event, Suspension};
+use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::phase::Phase;
-use crate::types::{JobId, KeyMark, Millis};
+use crate::types::{JobId, KeyMark, Millis, UnixMillis};
 
-/// The names of the two commands, as they are forwarded.
+/// The names of the commands, as they are forwarded.
 pub(super) const SUSPEND: &[u8] = b"suspend";
 pub(super) const RESUME: &[u8] = b"resume";
+pub(super) const RESCHEDULE: &[u8] = b"reschedule";
+
+/// The results of SUSPEND. That of a postponed job is `POSTPONED` plus the milliseconds that it had left. Nodes before 0.5.2 read it
+/// as `HELD`.
+const RUNNING: i64 = 0;
+const HELD: i64 = 1;
+const DEQUEUED: i64 = 2;
+const POSTPONED: i64 = 1 << 16;
 
 /// How long a job is suspended. By then its replacement exists, or the node that was adding it has failed.
 const SUSPENSION: Millis = Millis(2000);
 
 impl FeatureSet {
     pub(crate) fn suspend_for_key(&mut self, cx: &mut Context<'_>, key: KeyMark, job: JobId) {
-        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Key(key), SUSPEND);
+        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Key(key), (SUSPEND, None));
     }
 
-    pub(crate) fn resume_suspended(&mut self, cx: &mut Context<'_>, job: JobId) {
-        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, RESUME);
+    pub(crate) fn resume_suspended(&mut self, cx: &mut Context<'_>, job: JobId, how: Suspension) {
+        let now = cx.store.rt.now;
+        let command = match how {
+            Suspension::Dequeued => (RESUME, None),
+            Suspension::Postponed { due, until } if now < until => (RESCHEDULE, Some(due.since(now))),
+            Suspension::Postponed { .. } | Suspension::Running | Suspension::Held => return,
+        };
+        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, command);
     }
 }
 
@@ -32,26 +47,19 @@ impl FeatureSet {
 pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
     let Some(index) = store.jobs.find(id) else { return Reply::NoJob };
     let job = &store.jobs[index];
-    let is_due_soon = job.requeue_at < store.rt.now + SUSPENSION;
-    let (result, due) = match job.phase {
-        Phase::Leased | Phase::HandingOff => (Suspension::Running, None),
-        _ if !job.is_owned() => (Suspension::Held, None),
-        Phase::Queued => (Suspension::Dequeued, Some(Due::In(SUSPENSION))),
-        Phase::Delayed | Phase::AwaitingFanOut if is_due_soon => {
-            (Suspension::Held, Some(Due::In(SUSPENSION)))
+    let (left, phase, is_owned) = (job.requeue_at.since(store.rt.now), job.phase, job.is_owned());
+    Reply::Int(match phase {
+        Phase::Leased | Phase::HandingOff => RUNNING,
+        Phase::Queued if is_owned => {
+            store.take_out_of_queue(index);
+            // Its return to the queue is no further attempt.
+            store.jobs[index].flags.remove(JobFlags::ANNOUNCED);
+            store.set_due(index, Due::In(SUSPENSION));
+            DEQUEUED
         }
-        Phase::BackingOff | Phase::Suspended if is_due_soon => {
-            (Suspension::Held, Some(Due::HeldBack(SUSPENSION)))
-        }
-        Phase::Standby if is_due_soon => (Suspension::Held, Some(Due::Dequeued(Some(SUSPENSION)))),
-        _ => (Suspension::Held, None),
-    };
-    if store.take_out_of_queue(index) {
-        // Its return to the queue is no further attempt.
-        store.jobs[index].flags.remove(JobFlags::ANNOUNCED);
-    }
-    due.into_iter().for_each(|due| store.set_due(index, due));
-    Reply::Int(result as i64)
+        _ if left < SUSPENSION && set_timer(store, index, SUSPENSION) => POSTPONED + left.0 as i64,
+        _ => HELD,
+    })
 }
 
 /// Puts a job back that `suspend` has taken out of its queue.
@@ -60,9 +68,37 @@ pub(super) fn resume(store: &mut Store, id: &JobId) -> Reply {
     Reply::Int(index.is_some_and(|index| store.queue(index, Cause::Moved)).into())
 }
 
+/// Gives a job that `suspend` has postponed its own due time back.
+pub(super) fn reschedule(store: &mut Store, id: &JobId, left: Millis) -> Reply {
+    let is_postponed = |index: &JobIndex| store.jobs[*index].requeue_at <= store.rt.now + SUSPENSION;
+    let index = store.jobs.find(id).filter(is_postponed);
+    Reply::Int(index.is_some_and(|index| set_timer(store, index, left)).into())
+}
+
+/// Lets a job that waits for its timer here wait so long instead. False for any other job.
+fn set_timer(store: &mut Store, index: JobIndex, span: Millis) -> bool {
+    let job = &store.jobs[index];
+    let due = match job.phase {
+        _ if !job.is_owned() => return false,
+        Phase::Delayed | Phase::AwaitingFanOut => Due::In(span),
+        Phase::BackingOff | Phase::Suspended => Due::HeldBack(span),
+        Phase::Standby => Due::Dequeued(Some(span)),
+        _ => return false,
+    };
+    store.set_due(index, due);
+    true
+}
+
 /// What the search for the key is told.
-pub(super) fn answer(key: KeyMark, job: JobId, reply: &Reply) -> Event {
-    let is_told = |result: &Suspension| matches!(reply, Reply::Int(number) if *number == *result as i64);
-    let result = [Suspension::Running, Suspension::Dequeued].into_iter().find(is_told);
-    Event::SuspendedForKey { key, job, result: result.unwrap_or(Suspension::Held) }
+pub(super) fn answer(key: KeyMark, job: JobId, reply: &Reply, now: UnixMillis) -> Event {
+    let result = match *reply {
+        Reply::Int(RUNNING) => Suspension::Running,
+        Reply::Int(DEQUEUED) => Suspension::Dequeued,
+        Reply::Int(number @ POSTPONED..) => {
+            let left = Millis((number - POSTPONED) as u64).min(SUSPENSION);
+            Suspension::Postponed { due: now + left, until: now + SUSPENSION }
+        }
+        _ => Suspension::Held,
+    };
+    Event::SuspendedForKey { key, job, result }
 }

@@ -70,7 +70,7 @@ impl BatchParts {
     ) {
         let [first, others @ ..] = jobs else { return };
         let message = Message::Withdrawn { job: *first, others: others.to_vec() };
-        store.send_if_supported(holders, &message, out);
+        store.nodes.send_if_supported(holders, &message, out);
         if self.withdrawn.len() == MOST_WITHDRAWALS {
             self.withdrawn.pop_front();
         }
@@ -90,7 +90,7 @@ impl BatchParts {
         let is_same =
             |message: &&Message<'_>| matches!(message, Message::Withdrawn { job, .. } if jobs.contains(job));
         if let Some(message) = self.withdrawn.iter().map(|withdrawal| &withdrawal.message).find(is_same) {
-            store.send_if_supported(NodeSet::only(node), message, out);
+            store.nodes.send_if_supported(NodeSet::only(node), message, out);
         }
     }
 

@@ -11,9 +11,13 @@ use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
+use crate::engine::store::job::Job;
 use crate::engine::store::outcomes::successor_of;
 use crate::engine::store::phase::Phase;
-use crate::types::{ArgList, Derivation, EndReason, JobId, NodeIndex, NodeSet};
+use crate::types::{ArgList, Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// The longest time for which a holder expects the end of a job that fans out.
+const FAN_OUT_NEWS: Millis = Millis(1000);
 
 impl Replicator {
     /// Removes the record of a job. The other holders do the same for themselves, but for those that know of no purge.
@@ -22,6 +26,9 @@ impl Replicator {
         let id = job.id;
         if job.phase == Phase::Replicating {
             return self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
+        }
+        if let Some(until) = awaits_fan_out_until(store, job) {
+            return store.wake_by(index, until);
         }
         if job.is_in_flight() {
             store.cancelled.insert(id, store.rt.now);
@@ -85,6 +92,14 @@ impl Replicator {
     }
 }
 
+/// Until when a replica of a topic's job outlasts a purge. Its owner may have fanned it out just before, and this node makes its
+/// replicas of the bound jobs from it.
+fn awaits_fan_out_until(store: &Store, job: &Job) -> Option<UnixMillis> {
+    let (now, due) = (store.rt.now, job.end_of_delay(store.rt.now));
+    let is_near = due < now + FAN_OUT_NEWS && now < due + FAN_OUT_NEWS;
+    (job.phase == Phase::AwaitingFanOut && !job.is_owned() && is_near).then_some(due + FAN_OUT_NEWS)
+}
+
 /// A running job ends when its attempt does, at whichever node owns it then.
 pub(crate) fn forbid_retry(store: &mut Store, id: JobId, out: &mut Effects) {
     store.jobs_were_cancelled(&[id]);
@@ -93,7 +108,7 @@ pub(crate) fn forbid_retry(store: &mut Store, id: JobId, out: &mut Effects) {
 
 /// Tells all nodes that these jobs are cancelled, since their workers may ask any of them.
 fn tell_cancelled(store: &mut Store, ids: &[JobId], out: &mut Effects) {
-    store.send_if_supported(store.nodes.members(), &Message::Cancelled { jobs: ids.to_vec() }, out);
+    store.nodes.send_if_supported(store.nodes.members(), &Message::Cancelled { jobs: ids.to_vec() }, out);
 }
 
 /// A node sends a job of a queue that was purged after the job was created: it is over, and the sender shall know.

@@ -2,7 +2,7 @@
 
 use super::ends::collect;
 use super::pending::{Then, Waiting};
-use super::{Replicator, copy};
+use super::{Replicator, batch_parts, copy};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::Replication;
@@ -104,6 +104,7 @@ impl Replicator {
                 if let Then::Reply(client) = waiting.then {
                     store.rt.blocked.remove(client);
                 }
+                batch_parts::unmark(store, index);
                 self.replicated(store, index, out);
                 self.not_created(store, waiting.then, Refusal::NotReplicated, out);
             }

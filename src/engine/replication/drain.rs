@@ -199,7 +199,7 @@ impl Replicator {
                     // Its term may still be on its way. A bid is answered behind that.
                     Some(owner) if store.nodes.current().contains(owner) => {
                         let bid = Bid { number: 0, is_for_command: false, report: store.report_of(index) };
-                        store.outbox.bid(owner, bid);
+                        store.rt.outbox.bid(owner, bid);
                     }
                     _ => store.drop_record(index),
                 }

@@ -25,6 +25,7 @@ pub(crate) mod recovery;
 pub(crate) mod repair;
 pub(crate) mod replica;
 mod resync;
+pub(crate) mod send;
 pub(crate) mod sequence;
 pub(crate) mod unreadable;
 

@@ -136,7 +136,7 @@ pub(crate) fn send_outcome(
     let (left, extras) = (outcome.until.since(store.rt.now), reads.outcome(id, &outcome.extras).to_static());
     if !reads.fetch_missing(|| Purpose::Outcome { id, to: store.nodes.id(node) }, out) && !reads.has_failed()
     {
-        store.send_if_supported(NodeSet::only(node), &Message::Outcome { job: id, left, extras }, out);
+        store.nodes.send_if_supported(NodeSet::only(node), &Message::Outcome { job: id, left, extras }, out);
     }
 }
 
@@ -154,5 +154,5 @@ pub(crate) fn outcome_offered(
     }
     let is_new = store.adopt_outcome(id, store.rt.now + left, extras);
     store.hold_replies(Hold::Policy);
-    store.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
+    store.nodes.send_if_supported(NodeSet::only(sender), &Message::OutcomeStored { job: id, is_new }, out);
 }

@@ -7,6 +7,7 @@ use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::effect::{Effects, Hold};
 use crate::engine::api::request::states::JobState;
+use crate::engine::replication::send;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived;
@@ -75,7 +76,7 @@ impl Replicator {
         // A copy that was here before may not be safe yet.
         store.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
         if confirm != Confirm::No {
-            store.tell(sender, id, Notice::GotJob, out);
+            send::tell(store, sender, id, Notice::GotJob, out);
         }
         if let Some(index) = known.and_then(|_| store.jobs.find(&id))
             && store.jobs[index].phase == Phase::Ended
@@ -200,7 +201,7 @@ impl Replicator {
             // Only RC1 has not noted this holder when it sent the job.
             legacy::make_myself_known(store, index, store.jobs[index].holders(), out);
             let others = store.jobs[index].holders().without(NodeSet::only(sender));
-            store.send_if_supported(
+            store.nodes.send_if_supported(
                 others,
                 &Message::Holders { job: id, nodes: vec![store.nodes.me()].into() },
                 out,
@@ -221,7 +222,7 @@ fn introduce_myself(store: &mut Store, sender: NodeIndex, index: JobIndex, out: 
     let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(others);
     legacy::make_myself_known(store, index, others, out);
     if id.is_at_least_once() {
-        store.tell_all(owner.intersection(store.nodes.current()), id, Notice::GotJob, out);
+        send::tell_all(store, owner.intersection(store.nodes.current()), id, Notice::GotJob, out);
     }
 }
 

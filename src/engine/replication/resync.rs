@@ -135,7 +135,7 @@ impl Replicator {
     /// Goes on with the pass under way, or begins the next.
     pub(super) fn continue_resync(&mut self, store: &mut Store, out: &mut Effects) {
         if store.references.take_due_check(store.rt.now) {
-            store.ask_about_strangers(out);
+            store.nodes.ask_about_strangers(out);
             self.begin_resync(store);
         }
         if self.resync.go_on_at.is_none_or(|at| at > store.rt.now) {
@@ -245,7 +245,7 @@ fn remind_legacy(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut E
     let job = &store.jobs[index];
     if !matches!(job.phase, Phase::Queued | Phase::Leased) {
         let holders: Vec<NodeId> = job.holders().iter().map(|node| store.nodes.id(node)).collect();
-        store.send_if_supported(nodes, &Message::Holders { job: job.id, nodes: holders.into() }, out);
+        store.nodes.send_if_supported(nodes, &Message::Holders { job: job.id, nodes: holders.into() }, out);
     }
 }
 

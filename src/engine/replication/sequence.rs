@@ -70,7 +70,7 @@ impl Replicator {
                 return self.give_up(store, index, Refusal::NotReplicated, out);
             };
             // Other producers of the key may know the job's ID, so the job must come into being some time.
-            store.emit(Event::KeyedJobRefused { key, why: Refusal::NotReplicated });
+            store.emit(Event::KeyedJobLate { key, job: store.jobs[index].id });
             waiting = Waiting { then: Then::Nothing, deadline: UnixMillis::NEVER, ..waiting };
             self.pending.insert(index, &store.jobs[index], waiting);
         }

@@ -59,7 +59,7 @@ impl BodyRequests {
     pub(super) fn send_unsent(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
         for (id, request) in self.open.iter_mut().filter(|(_, request)| request.unsent.contains(node)) {
             request.unsent.remove(node);
-            store.send_if_supported(NodeSet::only(node), &Message::NeedBody { job: *id }, out);
+            store.nodes.send_if_supported(NodeSet::only(node), &Message::NeedBody { job: *id }, out);
         }
     }
 }
@@ -80,7 +80,7 @@ impl Replicator {
             if !others.is_empty() && self.body_requests.admit(id, at, now) {
                 let unsent = others.without(store.nodes.linked());
                 self.body_requests.open.insert(id, Request { made: now, unsent });
-                store.send_if_supported(others, &Message::NeedBody { job: id }, out);
+                store.nodes.send_if_supported(others, &Message::NeedBody { job: id }, out);
             }
         }
     }

@@ -12,6 +12,7 @@ use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{FeatureSet, overflow, prepared};
 use crate::engine::internal::Engine;
+use crate::engine::replication::send;
 use crate::engine::replication::{Replicator, outcome_transfer, ownership, unreadable};
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::event::{Event, Lifecycle};
@@ -26,7 +27,7 @@ impl Engine {
     pub(crate) fn settle(&mut self, out: &mut Effects) {
         if !self.store.ready.is_empty()
             || !self.store.rt.events.is_empty()
-            || !self.store.outbox.is_empty()
+            || !self.store.rt.outbox.is_empty()
             || self.store.jobs.groups().has_changed()
             || self.delivery.has_own_words()
             || self.searches.has_news()
@@ -40,7 +41,7 @@ impl Engine {
     fn settle_all(&mut self, out: &mut Effects) {
         loop {
             self.deliver_events(out);
-            self.store.flush_outbox(out);
+            send::flush_outbox(&mut self.store, out);
             self.delivery.follow_groups(&mut self.store, out);
             let mut served = 0;
             while let Some(name) = self.store.ready.get(served).copied() {
@@ -55,7 +56,7 @@ impl Engine {
             }
             self.store.ready.clear();
             if self.store.rt.events.is_empty()
-                && self.store.outbox.is_empty()
+                && self.store.rt.outbox.is_empty()
                 && !self.store.jobs.groups().has_changed()
                 && !self.delivery.hear_myself(&mut self.store, out)
                 && !self.searches.go_on_searching(&mut self.store, &mut self.replicator, out)
@@ -94,11 +95,12 @@ impl Engine {
             Event::JobArrived { queue, created, from } => {
                 self.delivery.job_arrived(&mut self.store, queue, created, from)
             }
+            Event::ManyDeletions => self.features.deletions.collect(&mut self.store, out),
             Event::TransferVoid(job) => self.delivery.seek_again(&mut self.store, &job, out),
             Event::Acquired(_)
             | Event::KeyClaimed { .. }
             | Event::SuspendForKey { .. }
-            | Event::ResumeSuspended(_) => {
+            | Event::ResumeSuspended(..) => {
                 let Engine { store, replicator, searches, features, .. } = self;
                 command_event(features, &mut Context { store, replicator, searches, out }, event)
             }
@@ -271,7 +273,7 @@ fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) 
         Event::Acquired(job) => features.commands.job_acquired(cx, job),
         Event::KeyClaimed { job, client, holder } => features.commands.key_claimed(cx, job, holder, client),
         Event::SuspendForKey { key, job } => features.suspend_for_key(cx, key, job),
-        Event::ResumeSuspended(job) => features.resume_suspended(cx, job),
+        Event::ResumeSuspended(job, how) => features.resume_suspended(cx, job, how),
         _ => unreachable!("the caller has handled the others"),
     }
 }

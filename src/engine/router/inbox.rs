@@ -171,7 +171,9 @@ impl Engine {
             Message::PolicyDigests { digests } => {
                 gossip::policy_digests(&mut self.store, &mut self.features.transfers, sender, &digests, out)
             }
-            Message::Policies { rows } => gossip::policies_message(&mut self.store, &rows),
+            Message::Policies { rows } => {
+                gossip::policies_message(&mut self.store, &self.features.deletions, &rows)
+            }
             Message::Order { number, ends, search } => {
                 let order = if ends { Order::End } else { Order::Queue };
                 self.features.bulk.bulk_message(
@@ -202,7 +204,9 @@ impl Engine {
                 features.commands.commit_message(&mut Context { store, replicator, searches, out }, &jobs)
             }
             Message::NeedBody { job } => unreadable::body_requested(store, sender, job, out),
-            Message::AskForgotten { node } => store.ask_forgotten_message(sender, node, out),
+            Message::AskForgotten { node } => {
+                store.nodes.ask_forgotten_message(sender, node, store.rt.now, out)
+            }
             Message::Forgotten { node } => {
                 self.in_cluster(out, |nodes, turn| nodes.forget_stranger(node, turn))
             }
@@ -233,7 +237,7 @@ impl Engine {
             Message::OrderIncomplete { request, cause } => features.bulk.incomplete_message(request, cause),
             Message::Withdrawn { job, others } => replicator.batch_withdrawn(store, job, &others),
             Message::DeletionsStored { until, digest } => {
-                store.deletions_message(sender, (until, digest), out)
+                features.deletions.confirmed_by(store, sender, (until, digest), out)
             }
             Message::PermitsExhausted { queue } => delivery.permits_exhausted(store, &queue, out),
             Message::PermitUnused { queue } => limits::permit_unused(store, store.nodes.id(sender), &queue),

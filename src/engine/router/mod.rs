@@ -18,6 +18,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
 use crate::engine::features::bulk::turns::BulkCall;
 use crate::engine::features::job_commands::Context;
+use crate::engine::features::qconf::publish;
 use crate::engine::features::query::{dashboard, inspect, scan};
 use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
 use crate::engine::replication::{Replicator, ownership};
@@ -219,7 +220,7 @@ impl Engine {
             }
             Input::Control(Control::ShellMemory(bytes)) => self.store.memory.shell = bytes,
             Input::Control(Control::Persist(persistence)) => self.store.set_persistent(persistence),
-            Input::Control(Control::Users(change)) => self.store.change_users(*change, out),
+            Input::Control(Control::Users(change)) => publish::change_users(&mut self.store, *change, out),
             Input::Control(Control::UsersInFile(users)) => self.store.note_users_in_file(users),
             Input::Control(Control::BusClosed(is_closed)) => self.store.users.are_shared = is_closed,
             Input::Control(Control::RecordsLost) => self.replicator.records_were_lost(&mut self.store, out),

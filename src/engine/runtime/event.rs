@@ -48,8 +48,10 @@ pub(crate) enum Event {
     SuspendForKey { key: KeyMark, job: JobId },
     /// The owner has answered that, or nobody has.
     SuspendedForKey { key: KeyMark, job: JobId, result: Suspension },
-    /// A job that was suspended in its queue is not replaced after all.
-    ResumeSuspended(JobId),
+    /// A job that was suspended is not replaced after all.
+    ResumeSuspended(JobId, Suspension),
+    /// The map of policies has so many tombstones that some should go early.
+    ManyDeletions,
     /// A holder may have made no replicas when a job that was created then fanned out.
     FanOutUnconfirmed { node: NodeIndex, created: Ctime },
     /// A request for a unique job is settled, and a feature waits for that.
@@ -70,15 +72,17 @@ pub(crate) enum Event {
     ScheduleChanged(Box<[u8]>),
 }
 
-/// What has become of a job that is to be replaced. The numbers travel.
+/// What has become of a job that is to be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suspension {
     /// A worker has it, so it stays.
-    Running = 0,
+    Running,
     /// It was not queued, and will not be for a moment; or no owner has answered.
-    Held = 1,
+    Held,
     /// It was taken out of its queue.
-    Dequeued = 2,
+    Dequeued,
+    /// It would have been queued at `due`, and waits `until` instead.
+    Postponed { due: UnixMillis, until: UnixMillis },
 }
 
 /// What concerns every owner. Each matches on it without a wildcard, so a new one forces a decision in each.

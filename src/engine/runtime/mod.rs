@@ -1,10 +1,11 @@
-//! What every layer above needs: the time, randomness, blocked clients, events, and scatter-gather.
+//! What every layer above needs: the time, randomness, blocked clients, events, the outbox, and scatter-gather.
 
 pub(crate) mod blocked;
 pub(crate) mod effort;
 pub(crate) mod event;
 pub(crate) mod gather;
 pub(crate) mod handles;
+mod outbox;
 
 use std::collections::VecDeque;
 
@@ -16,6 +17,7 @@ use crate::types::UnixMillis;
 use blocked::Blocked;
 use effort::Effort;
 use event::Event;
+use outbox::Outbox;
 
 /// The surroundings of a step.
 pub(crate) struct Runtime {
@@ -28,6 +30,7 @@ pub(crate) struct Runtime {
     pub(crate) blocked: Blocked,
     /// What the router has yet to deliver, in order.
     pub(crate) events: VecDeque<Event>,
+    pub(crate) outbox: Outbox,
     /// Until then there is no background work to do.
     pub(crate) work_at: UnixMillis,
     pub(crate) effort: Effort,
@@ -43,7 +46,11 @@ impl Runtime {
         let table_seed = ids.next_u64();
         let blocked = Blocked::new(table_seed);
         let (events, work_at, effort) = (VecDeque::new(), UnixMillis::NEVER, Effort::default());
-        (Runtime { settings, now, ids, rng, blocked, events, work_at, effort, is_joining: false }, table_seed)
+        let (outbox, is_joining) = (Outbox::default(), false);
+        (
+            Runtime { settings, now, ids, rng, blocked, events, outbox, work_at, effort, is_joining },
+            table_seed,
+        )
     }
 
     /// There is background work that must go on at this time, if not before.

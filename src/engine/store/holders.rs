@@ -6,8 +6,6 @@ use super::Store;
 use super::job::{Job, JobFlags};
 use super::phase::Phase;
 use crate::bus::compare_for_job;
-use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::{JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -68,21 +66,6 @@ impl Store {
             } else {
                 self.nodes.release_row(node);
             }
-        }
-    }
-
-    /// Asks the members whether the strangers that jobs name have been removed, perhaps before this node joined.
-    pub(crate) fn ask_about_strangers(&mut self, out: &mut Effects) {
-        for node in self.nodes.strangers().iter() {
-            let question = Message::AskForgotten { node: self.nodes.id(node) };
-            self.send_if_supported(self.nodes.members(), &question, out);
-        }
-    }
-
-    /// Another node asks that.
-    pub(crate) fn ask_forgotten_message(&mut self, sender: NodeIndex, node: NodeId, out: &mut Effects) {
-        if self.nodes.has_forgotten(&node, self.rt.now) {
-            self.send_if_supported(NodeSet::only(sender), &Message::Forgotten { node }, out);
         }
     }
 

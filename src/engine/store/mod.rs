@@ -1,6 +1,6 @@
 //! The store: jobs, queues, timers, outcomes and policies of this node, and their records for the append-only file.
 //!
-//! It keeps these consistent with each other, and decides nothing about other nodes or features. It carries the two layers
+//! It keeps these consistent with each other, sends no message, and decides nothing about features. It carries the two layers
 //! below it, so that the layers above take one argument for all three.
 
 pub(crate) mod audit;
@@ -13,6 +13,7 @@ pub(crate) mod failures;
 pub(crate) mod footprint;
 pub(crate) mod heap;
 pub(crate) mod holders;
+mod images;
 pub(crate) mod job;
 pub(crate) mod job_scan;
 pub(crate) mod job_table;
@@ -20,7 +21,6 @@ pub(crate) mod journal;
 pub(crate) mod key_index;
 pub(crate) mod lifecycle;
 pub(crate) mod memory;
-pub(crate) mod outbox;
 pub(crate) mod outcomes;
 pub(crate) mod phase;
 pub(crate) mod policy;
@@ -56,7 +56,6 @@ use job_table::JobTable;
 use journal::Journal;
 use lifecycle::losses::Losses;
 use memory::Memory;
-use outbox::Outbox;
 use outcomes::Outcomes;
 use phase::Phase;
 use policy::Storing;
@@ -85,7 +84,6 @@ pub(crate) struct Store {
     pub(crate) cancelled: RecentlyRemoved,
     /// Jobs that are not over, and of which this node has recently given up a replica or denied having one.
     pub(crate) disowned: RecentlyRemoved,
-    pub(crate) outbox: Outbox,
     pub(crate) coordinators: Coordinators,
     pub(crate) references: NodeReferences,
     pub(crate) group_clock: LogicalClock,
@@ -97,7 +95,6 @@ pub(crate) struct Store {
     pub(crate) disk: DiskBudget,
     pub(crate) storing_policies: Storing,
     pub(crate) users: UserRows,
-    collection: policy::deletions::Collection,
     in_phase: [u64; Phase::ALL.len()],
     ended: Ended,
     losses: Losses,
@@ -122,7 +119,6 @@ impl Store {
             recently_removed: RecentlyRemoved::new(seed),
             cancelled: RecentlyRemoved::for_workers(seed),
             disowned: RecentlyRemoved::new(seed),
-            outbox: Outbox::default(),
             coordinators: Coordinators::default(),
             references: NodeReferences::default(),
             group_clock: LogicalClock::default(),
@@ -133,7 +129,6 @@ impl Store {
             disk: DiskBudget::UNLIMITED,
             storing_policies: Storing::default(),
             users: UserRows::default(),
-            collection: Default::default(),
             in_phase: [0; Phase::ALL.len()],
             ended: Ended::default(),
             losses: Losses::default(),

@@ -210,3 +210,20 @@ fn a_job_whose_timer_is_late_is_not_delivered_after_its_ttl() {
     net.run(Millis(100));
     assert_eq!(net.say(0, "QLEN q"), ":0");
 }
+
+#[test]
+fn a_replacement_that_stays_after_norepl_ends_the_old_job() {
+    each(["", " GROUP g"], |group| {
+        let mut net = cluster(3);
+        net.must(0, &format!("ADDJOB q old 1000 DEDUP k{group}"));
+        net.freeze(2);
+        for body in ["new", "newer"] {
+            let client = net.tell(0, &format!("ADDJOB q {body} 800 DEDUP k REPLACE REPLICATE 3{group}"));
+            net.run(Millis(2000));
+            assert_error(&net.answer(0, client).expect("a reply"), "NOREPL");
+        }
+        net.thaw(2);
+        net.run(Millis(5000));
+        assert_eq!(net.bodies("q"), ["newer"]);
+    });
+}

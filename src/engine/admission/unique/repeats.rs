@@ -33,7 +33,7 @@ pub(super) fn remember_reply(
     let Some(id) = record_id(key, unique) else { return };
     let extras = Extras::NONE.with(REPLACES, &job.text());
     store.put_outcome(id, store.rt.now + THEN_REPEATABLE, extras.clone());
-    store.send_if_supported(
+    store.nodes.send_if_supported(
         store.nodes.members(),
         &Message::Outcome { job: id, left: THEN_REPEATABLE, extras },
         out,

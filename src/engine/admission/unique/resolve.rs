@@ -323,11 +323,21 @@ impl Searches {
     ) {
         match self.by_key.get(&key).and_then(|search| search.askers.front()).map(|asker| &asker.wish) {
             Some(Wish::Add(addition))
-                if matches!(addition.unique.once_added, Some(OnceAdded::ScheduleRan { .. })) =>
+                if matches!(addition.unique.once_added, Some(OnceAdded::ScheduleRan { .. }))
+                    && store
+                        .jobs
+                        .find(&job)
+                        .is_none_or(|index| store.jobs[index].phase != Phase::Replicating) =>
             {
                 self.key_has_job(store, replicator, key, job, out)
             }
-            _ => self.key_refused(store, key, Refusal::NotReplicated, out),
+            _ => {
+                // The new job stays, so the one that it replaces must not.
+                let search = self.by_key.get_mut(&key).filter(|search| search.stage == SearchStage::Creating);
+                let replaced = search.and_then(|search| search.replaced.take());
+                self.key_refused(store, key, Refusal::NotReplicated, out);
+                replaced.into_iter().for_each(|old| _ = replicator.cancel(store, &[old], out));
+            }
         }
     }
 
@@ -345,9 +355,8 @@ impl Searches {
     /// Takes out the first who waits, and resumes the job that was suspended for it.
     fn give_up_front(&mut self, store: &mut Store, key: KeyMark) -> (Option<ClientId>, Wish) {
         let search = &self.by_key[&key];
-        let is_kept = |job: &JobId| search.suspension == Some(Suspension::Dequeued) && !store.is_over(job);
-        if let Some(job) = search.replaced.filter(is_kept) {
-            store.emit(Event::ResumeSuspended(job));
+        if let Some((job, how)) = search.replaced.filter(|job| !store.is_over(job)).zip(search.suspension) {
+            store.emit(Event::ResumeSuspended(job, how));
         }
         self.pop_front(store, key)
     }

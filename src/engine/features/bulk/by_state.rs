@@ -297,7 +297,7 @@ impl BulkOperations {
         } else if let Some(node) = store.nodes.find_member(&asked_by) {
             if let Some(cause) = cause {
                 let incomplete = Message::OrderIncomplete { request: number, cause };
-                store.send_if_supported(NodeSet::only(node), &incomplete, out);
+                store.nodes.send_if_supported(NodeSet::only(node), &incomplete, out);
             }
             store.nodes.send(node, Outgoing::Other(Box::new(Message::OrderDone { number, jobs })), out);
         }

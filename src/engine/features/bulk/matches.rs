@@ -163,7 +163,7 @@ fn ship_some(store: &mut Store, shipment: &mut Shipment, out: &mut Effects) -> b
                 queue: shipment.queue.to_vec().into(),
                 is_partial: shipment.matches.has_unreadable,
             };
-            store.send_if_supported(NodeSet::only(to), &end, out);
+            store.nodes.send_if_supported(NodeSet::only(to), &end, out);
         }
         return shipment.matches.is_searching();
     }

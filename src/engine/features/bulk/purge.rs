@@ -16,6 +16,7 @@ use crate::engine::api::input::ClientId;
 use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::purge::{PURGED_WHERE, PURGED_WHERE_TEXT, was_purged};
 use crate::engine::api::reply::Reply;
+use crate::engine::features::qconf::publish;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::blocked::WaitsFor;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
@@ -225,7 +226,7 @@ pub(crate) fn purge(store: &mut Store, queue: &[u8], filter: Option<&Filter>, ou
     let redundant = if filter.is_none() { store.queues.policies.purge_fields_of(queue) } else { Vec::new() };
     let values = [(field, Some(value))].into_iter().chain(redundant.into_iter().map(|field| (field, None)));
     store.hold_replies(Hold::Policy);
-    store.change_policy(queue, values.collect(), out);
+    publish::change_policy(store, queue, values.collect(), out);
     store.store_policies(out);
     Reply::Ok
 }

@@ -7,6 +7,8 @@
 //!
 //! Nodes that do not know such messages are told of pauses of single queues with PAUSE, as by RC1.
 
+use super::deletions::Deletions;
+use super::publish;
 use super::transfers::Transfers;
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -24,7 +26,7 @@ pub(crate) fn compare_policies(store: &mut Store, node: NodeIndex, out: &mut Eff
         return;
     }
     store.tidy_policies();
-    store.collect_deletions(out);
+    publish::note_deletions(store);
     let digests = vec![sum(&own_digests(store))];
     store.nodes.send(node, Outgoing::Other(Box::new(Message::PolicyDigests { digests })), out);
 }
@@ -63,7 +65,7 @@ fn own_digests(store: &Store) -> [u64; PARTS] {
 }
 
 /// POLICIES: takes over what is later than what this node knows.
-pub(crate) fn policies_message(store: &mut Store, rows: &[PolicyRow]) {
+pub(crate) fn policies_message(store: &mut Store, deletions: &Deletions, rows: &[PolicyRow]) {
     let mut changed: Vec<(&[u8], bool)> = Vec::new();
     let mut has_binding = false;
     for row in rows.iter().filter(|row| row.stamp.is_some()) {
@@ -74,7 +76,7 @@ pub(crate) fn policies_message(store: &mut Store, rows: &[PolicyRow]) {
             continue;
         }
         let name = (&*row.queue, is_of_schedule(&row.field));
-        if store.is_dropped_deletion(row) || !store.queues.policies.insert(row) {
+        if deletions.is_dropped(store, row) || !store.queues.policies.insert(row) {
             continue;
         }
         if changed.last() != Some(&name) {

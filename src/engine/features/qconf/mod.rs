@@ -1,6 +1,8 @@
 //! QCONF and PAUSE: the commands that read and change queue policies.
 
+pub(crate) mod deletions;
 pub(crate) mod gossip;
+pub(crate) mod publish;
 pub(crate) mod transfers;
 
 use crate::engine::api::effect::Effects;
@@ -38,7 +40,7 @@ pub(crate) fn qconf(store: &mut Store, request: QConf<'_>, out: &mut Effects) ->
                 (field.name().as_bytes().into(), Some(value))
             });
             let values = values.chain(ended).collect();
-            store.change_policy(queue, values, out);
+            publish::change_policy(store, queue, values, out);
             store.store_policies(out);
             Reply::Ok
         }
@@ -109,7 +111,7 @@ fn delete(store: &mut Store, queue: &[u8], fields: &[PolicyField], out: &mut Eff
         names.sort();
         names.dedup();
     }
-    store.change_policy(queue, names.into_iter().map(|name| (name, None)).collect(), out);
+    publish::change_policy(store, queue, names.into_iter().map(|name| (name, None)).collect(), out);
     store.store_policies(out);
     Reply::Int(count)
 }
@@ -134,13 +136,13 @@ pub(crate) fn pause(
         if !has_room(store, name, &[(field, state.word().as_bytes().into())]) {
             return Reply::Refused(Refusal::PoliciesFull);
         }
-        store.change_policy(name, vec![(field.name().as_bytes().into(), value)], out);
+        publish::change_policy(store, name, vec![(field.name().as_bytes().into(), value)], out);
     } else {
         store.pause_here(name, state);
     }
     if state == PauseState::NONE {
         let ended = end_of_timed_pauses(store, name);
-        store.change_policy(name, ended, out);
+        publish::change_policy(store, name, ended, out);
     }
     store.storing_policies.at_once();
     Reply::Pause(store.queues.policies.told(name).pause)
@@ -161,7 +163,7 @@ pub(crate) fn pause_for(
     let fields = timed_pause_fields(state, store.nodes.me())
         .filter(|field| policies.pause_end(name, field) < Some(end));
     let values = fields.map(|field| (field, Some(end.show().into()))).collect();
-    store.change_policy(name, values, out);
+    publish::change_policy(store, name, values, out);
     Reply::Pause(store.queues.policies.told(name).pause)
 }
 

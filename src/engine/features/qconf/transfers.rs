@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::publish::ROWS;
 use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::store::Store;
-use crate::engine::store::policy::ROWS;
 use crate::engine::store::policy::map::{Cursor, PARTS, part_of};
 use crate::types::policy::RowRef;
 use crate::types::{NodeId, NodeIndex};

@@ -142,11 +142,15 @@ pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
             .then_some(ActiveJob::Retrying);
     }
     let is_delayed = !job.delay.is_zero() && !job.flags.contains(JobFlags::ANNOUNCED);
+    let is_untried =
+        (job.nacks, job.additional_deliveries) == (0, 0) && !job.flags.contains(JobFlags::DELIVERED);
     match job.phase {
         Phase::Leased => Some(ActiveJob::Working),
         Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
             Some(ActiveJob::Delayed)
         }
+        // It fell due during a pause, and has changed its owner since.
+        Phase::Suspended if !job.delay.is_zero() && is_untried => Some(ActiveJob::Delayed),
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Some(ActiveJob::Retrying),
         Phase::Replicating
         | Phase::Queued

@@ -19,6 +19,7 @@ use crate::engine::api::request::{AddUnique, OnceAdded, Unique};
 use crate::engine::api::schedule::definition::{Missed, Schedule};
 use crate::engine::api::schedule::timing::Timing;
 use crate::engine::cluster::placement::PlaceName;
+use crate::engine::features::qconf::publish;
 use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
 use crate::engine::store::policy::FieldValue;
@@ -252,7 +253,7 @@ impl Schedules {
         values: Vec<FieldValue>,
         out: &mut Effects,
     ) {
-        store.change_schedule(name, values, out);
+        publish::change_schedule(store, name, values, out);
         self.schedule_changed(store, name);
     }
 
@@ -278,7 +279,7 @@ impl Schedules {
             && known_schedule(store, name).is_some_and(|known| told_refusal(store, name, &known).is_none())
         {
             let value = format!("{} {}", due.0, why.reason()).into_bytes();
-            store.change_schedule(name, vec![(REFUSED_FIELD.into(), Some(value.into()))], out);
+            publish::change_schedule(store, name, vec![(REFUSED_FIELD.into(), Some(value.into()))], out);
         }
     }
 }

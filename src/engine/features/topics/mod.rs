@@ -7,6 +7,7 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::reply::{Refusal, Reply};
 use crate::engine::api::request::topics::{Binder, TopicRequest};
+use crate::engine::features::qconf::publish;
 use crate::engine::store::Store;
 use crate::engine::store::policy::FieldValue;
 use crate::types::policy::RowRef;
@@ -28,7 +29,7 @@ pub(crate) fn topic(
             if let Err(why) = check_room(store, topic, queue, &values) {
                 return Reply::Refused(why);
             }
-            store.change_policy(topic, values, out);
+            publish::change_policy(store, topic, values, out);
             store.store_policies(out);
             Reply::Ok
         }
@@ -79,7 +80,7 @@ fn removal_of_mark(store: &Store, topic: &[u8], queue: &[u8]) -> Option<FieldVal
 
 fn unbind(store: &mut Store, topic: &[u8], queue: &[u8], out: &mut Effects) {
     let values = [(Binding::field_for(queue), None)].into_iter().chain(removal_of_mark(store, topic, queue));
-    store.change_policy(topic, values.collect(), out);
+    publish::change_policy(store, topic, values.collect(), out);
 }
 
 /// How many bytes these values add to the policy map.

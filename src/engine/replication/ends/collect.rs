@@ -6,6 +6,7 @@ use super::super::{handoff, legacy, outcome, resync};
 use crate::bus::internal::End;
 use crate::bus::{Notice, holders_digest};
 use crate::engine::api::effect::{Effects, Outgoing};
+use crate::engine::replication::send;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -28,7 +29,7 @@ pub(in crate::engine::replication) fn delete_everywhere(
 ) {
     let job = &store.jobs[index];
     let (id, holders, is_known_elsewhere) = (job.id, job.holders(), job.is_shared() || job.is_dummy());
-    store.tell_all(holders, id, Notice::DelJob, out);
+    send::tell_all(store, holders, id, Notice::DelJob, out);
     if is_known_elsewhere { store.bury(index) } else { store.drop_record(index) }
 }
 

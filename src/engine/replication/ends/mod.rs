@@ -13,6 +13,7 @@ use super::{Replicator, handoff, legacy};
 use crate::bus::Notice;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::details::job_ids;
@@ -139,7 +140,7 @@ impl Replicator {
                     // A replica of it may be on its way here.
                     let why = store.known_end(&id).unwrap_or(EndReason::Acknowledged);
                     store.recently_removed.insert_with(id, Some(why), store.rt.now);
-                    store.tell_all(store.nodes.members(), id, Notice::DelJob, out);
+                    send::tell_all(store, store.nodes.members(), id, Notice::DelJob, out);
                 }
             }
         }

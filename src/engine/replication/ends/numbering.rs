@@ -12,6 +12,7 @@ use super::collect;
 use crate::bus::Notice;
 use crate::bus::internal::{End, EndRange, Message};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
@@ -92,7 +93,7 @@ fn extend(range: &mut Option<EndRange>, number: u32) -> Option<EndRange> {
 
 fn send(store: &mut Store, node: u16, message: Message<'static>, out: &mut Effects) {
     store.hold_replies(Hold::Policy);
-    store.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
+    store.nodes.send_if_supported(NodeSet::only(NodeIndex(node)), &message, out);
 }
 
 /// The ended job of an entry, if it is still here.
@@ -182,7 +183,7 @@ impl Numbering {
                 }
             }
             if is_settled {
-                store.tell_all(store.jobs[index].holders().without(to), id, Notice::DelJob, out);
+                send::tell_all(store, store.jobs[index].holders().without(to), id, Notice::DelJob, out);
                 store.bury(index);
             } else if is_here {
                 store.jobs[index].flags.remove(JobFlags::NUMBERED);

@@ -6,6 +6,7 @@ use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
+use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
@@ -37,6 +38,18 @@ pub(super) fn revise(store: &mut Store, id: JobId, why: EndReason, is_concurrent
     is_better
 }
 
+/// Whether this node holds a topic's job for another owner than `sender`. It makes its replicas of the bound jobs only on a holder's
+/// word, and must keep their source until then.
+#[cold]
+fn awaits_owner(store: &Store, sender: NodeIndex, id: &JobId) -> bool {
+    let job = store.jobs.find(id).map(|index| &store.jobs[index]);
+    let owner = job.filter(|job| job.phase == Phase::AwaitingFanOut).and_then(|job| job.owner());
+    owner.is_some_and(|owner| {
+        ![sender, NodeIndex::MYSELF].contains(&owner)
+            && store.nodes.members().intersection(store.nodes.alive()).contains(owner)
+    })
+}
+
 /// What has come of an end.
 pub(in crate::engine::replication) enum Taken {
     /// The job is over here too, and the sender awaits a confirmation.
@@ -55,6 +68,9 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) {
+        if end.reason == Some(EndReason::Distributed) && end.digest == 0 && awaits_owner(store, sender, &id) {
+            return;
+        }
         let Taken::Ended { index, is_news } = self.take_end(store, sender, id, end, out) else { return };
         if is_news {
             collect::collect_later(store, index);
@@ -100,7 +116,7 @@ impl Replicator {
         if store.jobs[index].phase == Phase::Replicating {
             self.ended_while_replicating(store, index, is_done, out);
             if store.jobs.find(&id) != Some(index) {
-                store.tell(sender, id, Notice::GotAck { known: true }, out);
+                send::tell(store, sender, id, Notice::GotAck { known: true }, out);
                 return Taken::Answered;
             }
         }
@@ -135,7 +151,7 @@ impl Replicator {
         if end.digest != 0 {
             self.name_possible_takers(store, sender, id, out);
         }
-        store.tell(sender, id, Notice::GotAck { known: false }, out);
+        send::tell(store, sender, id, Notice::GotAck { known: false }, out);
     }
 
     /// DELJOB: the job is to be forgotten, whatever its state.
@@ -187,7 +203,7 @@ pub(in crate::engine::replication) fn confirm(
         );
     }
     // A dummy of ours proves nothing: it must not make the sender stop looking.
-    store.tell(sender, id, Notice::GotAck { known: !is_dummy }, out);
+    send::tell(store, sender, id, Notice::GotAck { known: !is_dummy }, out);
     // A sender that knows only of the end leaves the rest to this node.
     if digest == 0 && !is_dummy {
         store.confirm_end(index, NodeSet::only(sender));

@@ -10,6 +10,7 @@ use super::announce;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Notice, Totals, compare_for_job};
 use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::replication::send;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -28,7 +29,7 @@ pub(super) fn will_queue(store: &mut Store, sender: NodeIndex, id: JobId, out: &
     match job.phase {
         // Nobody may deliver a job before it has its replicas. The sender would take WORKING for the commit of a prepared one.
         Phase::Replicating if store.ownership_of(index).stage == Stage::Prepared => {}
-        Phase::Replicating => store.tell(sender, id, Notice::Working, out),
+        Phase::Replicating => send::tell(store, sender, id, Notice::Working, out),
         // The other holders are about to ask too.
         Phase::Queued => {
             let nodes = job.holders().intersection(store.nodes.legacy()).union(NodeSet::only(sender));
@@ -207,7 +208,7 @@ impl Replicator {
             Some(index) if store.is_purged(&store.jobs[index]) => {
                 cancel::refuse_purged(store, sender, id, out)
             }
-            None if !store.recently_removed.contains(&id, store.rt.now) => store.outbox.lack(sender, id),
+            None if !store.recently_removed.contains(&id, store.rt.now) => store.rt.outbox.lack(sender, id),
             _ => live_job(store, sender, id, out)
                 .into_iter()
                 .for_each(|index| _ = self.import_from_legacy(store, sender, index, out)),
@@ -224,7 +225,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         store.hold_replies(Hold::Policy);
-        store.send_if_supported(NodeSet::only(sender), &Message::Released { job: id }, out);
+        store.nodes.send_if_supported(NodeSet::only(sender), &Message::Released { job: id }, out);
         let is_reserved = |index: &JobIndex| {
             let job = &store.jobs[*index];
             !job.is_owned() && !job.is_stub() && job.phase != Phase::Ended && job.holders().contains(sender)

@@ -6,6 +6,7 @@ use super::super::ends::receive::{self, Taken};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::effect::Effects;
+use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
@@ -30,7 +31,7 @@ pub(in crate::engine::replication) fn tell_end(
     if let Some(why @ (EndReason::Dropped | EndReason::Unanswered)) = job.end_reason() {
         tell_reason(store, nodes, id, why, out);
     }
-    store.tell_all(nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
+    send::tell_all(store, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
 }
 
 pub(in crate::engine::replication) fn tell_reason(
@@ -40,7 +41,7 @@ pub(in crate::engine::replication) fn tell_reason(
     reason: EndReason,
     out: &mut Effects,
 ) {
-    store.send_if_supported(nodes, &Message::Ended { job, reason }, out);
+    store.nodes.send_if_supported(nodes, &Message::Ended { job, reason }, out);
 }
 
 /// A worker has done an at-most-once job that this node does not know. Only SETACK says so.
@@ -51,8 +52,8 @@ pub(in crate::engine::replication) fn tell_done_once(
     out: &mut Effects,
 ) {
     let extended = nodes.intersection(store.nodes.extended());
-    store.tell_all(extended, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
-    store.tell_all(nodes.without(extended), id, Notice::DelJob, out);
+    send::tell_all(store, extended, id, Notice::SetAck { nodes_known: 0, digest: 0, done: true }, out);
+    send::tell_all(store, nodes.without(extended), id, Notice::DelJob, out);
 }
 
 /// A job is over of which this node has no record any more.
@@ -62,7 +63,7 @@ pub(in crate::engine::replication) fn tell_gone(
     id: JobId,
     out: &mut Effects,
 ) {
-    store.tell(node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
+    send::tell(store, node, id, Notice::SetAck { nodes_known: 0, digest: 0, done: false }, out);
 }
 
 /// The most likely reason for a SETACK.
@@ -125,7 +126,7 @@ impl Replicator {
         if !is_holder || digest != 0 && store.nodes.extended().contains(sender) {
             receive::confirm(store, sender, index, digest, out);
         } else if store.jobs[index].holders().len() <= nodes_known {
-            store.tell(sender, id, Notice::GotAck { known: true }, out);
+            send::tell(store, sender, id, Notice::GotAck { known: true }, out);
         } else {
             collect::collect(store, index, out);
         }

@@ -10,6 +10,7 @@ use super::Replicator;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Features, Notice, Totals};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
@@ -111,7 +112,7 @@ pub(super) fn announce(
         .filter(|(tag, _)| [TIMEOUTS, DELIVERIES, LAST_ERROR].contains(tag))
         .for_each(|(tag, value)| failures.set(tag, value));
     if !failures.is_empty() {
-        store.send_if_supported(nodes, &Message::Failures { job: id, extras: failures }, out);
+        store.nodes.send_if_supported(nodes, &Message::Failures { job: id, extras: failures }, out);
     }
     let is_held = phase != Phase::Suspended && phase.is_held()
         || stage == Stage::Delayed && extras.get(COMMITTED).is_some();
@@ -119,16 +120,16 @@ pub(super) fn announce(
     store.nodes.send_all(able, &Message::HeldBack { job: id, pause: left, totals }, out);
     let nodes = nodes.without(able);
     if phase == Phase::Queued || counts != Counts::NONE {
-        store.tell_all(nodes, id, queued, out);
+        send::tell_all(store, nodes, id, queued, out);
     }
     if stage == Stage::Leased || (is_held || phase == Phase::Suspended) && counts == Counts::NONE {
-        store.tell_all(nodes, id, Notice::Working, out);
+        send::tell_all(store, nodes, id, Notice::Working, out);
     }
     if stage == Stage::Leased && is_long {
-        store.send_if_supported(nodes, &Message::Lease { job: id, left }, out);
+        store.nodes.send_if_supported(nodes, &Message::Lease { job: id, left }, out);
     }
     if let Some(text) = extras.get(PROGRESS) {
-        store.send_if_supported(
+        store.nodes.send_if_supported(
             nodes,
             &Message::Progress { job: id, earlier_attempts: attempts, text: text.to_vec() },
             out,
@@ -138,7 +139,7 @@ pub(super) fn announce(
 
 /// A bid. They object if they have the job, and never consent.
 pub(super) fn warn(store: &mut Store, nodes: NodeSet, id: JobId, out: &mut Effects) {
-    store.tell_all(nodes, id, Notice::WillQueue, out);
+    send::tell_all(store, nodes, id, Notice::WillQueue, out);
 }
 
 /// Tells a node that this one has no replica. False if it cannot be told now.
@@ -166,11 +167,11 @@ pub(super) fn hand_over(
         _ => Span32::new(left.max(Millis(1))),
     };
     if !job.is_at_most_once() {
-        store.tell(to, id, Notice::Enqueue { delay }, out);
+        send::tell(store, to, id, Notice::Enqueue { delay }, out);
     } else if store.nodes.those_with(Features::EXTENSIONS).contains(to) {
         // The stub sends RELEASE.
     } else if store.nodes.extended().contains(to) && job.phase != Phase::Queued {
-        store.tell(to, id, Notice::Enqueue { delay }, out);
+        send::tell(store, to, id, Notice::Enqueue { delay }, out);
     } else if delay.is_zero() {
         // RC1 refuses to queue a copy of an at-most-once job, but queues one that it imports, and that at once.
         let mark = out.images_mark();
@@ -188,14 +189,14 @@ pub(super) fn release(store: &mut Store, index: JobIndex, owner: NodeIndex, out:
     let delay = if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at.since(store.rt.now) };
     let message = Message::Release { job: job.id, delay };
     store.hold_replies(Hold::Policy);
-    store.send_if_supported(to, &message, out);
+    store.nodes.send_if_supported(to, &message, out);
 }
 
 /// The new owner of a job has too few replicas, which only a legacy node cannot tell.
 pub(super) fn ask_for_repair(store: &mut Store, index: JobIndex, out: &mut Effects) {
     let job = &store.jobs[index];
     let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(store.nodes.legacy());
-    store.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
+    store.nodes.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
 }
 
 /// Tells holders among these nodes that speak only RC1's dialect that this one is a holder: WILLQUEUE does so.

@@ -151,7 +151,10 @@ impl Replicator {
             is_for_command: self.bids.is_wanted(&id),
             report: store.report_of(index),
         };
-        nodes.intersection(store.nodes.current()).iter().for_each(|node| store.outbox.bid(node, bid.clone()));
+        nodes
+            .intersection(store.nodes.current())
+            .iter()
+            .for_each(|node| store.rt.outbox.bid(node, bid.clone()));
         legacy::warn(store, nodes.intersection(store.nodes.legacy()), id, out);
     }
 
@@ -202,7 +205,7 @@ impl Replicator {
                 store.contest(index);
                 store.jobs[index].set_todo(Todo::Bid, false);
                 store.wake_by(index, store.rt.now + DEFERENCE);
-                store.outbox.consent(sender, id, bid.number);
+                store.rt.outbox.consent(sender, id, bid.number);
             }
         }
     }

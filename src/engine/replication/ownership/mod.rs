@@ -16,6 +16,7 @@ use super::{Replicator, cancel, copy, legacy, repair};
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::effect::{Effects, Hold};
+use crate::engine::replication::send;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -32,14 +33,14 @@ pub(crate) fn report(store: &mut Store, nodes: NodeSet, index: JobIndex) {
     let nodes = nodes.intersection(store.nodes.current());
     if !nodes.is_empty() {
         let report = issue_report(store, index);
-        nodes.iter().for_each(|node| store.outbox.report(node, report.clone()));
+        nodes.iter().for_each(|node| store.rt.outbox.report(node, report.clone()));
     }
 }
 
 /// The same for a node that has just spoken the protocol, whatever this node's link to it has heard so far.
 fn report_back(store: &mut Store, node: NodeIndex, index: JobIndex) {
     let report = issue_report(store, index);
-    store.outbox.report(node, report);
+    store.rt.outbox.report(node, report);
 }
 
 fn issue_report(store: &mut Store, index: JobIndex) -> JobReport {
@@ -80,7 +81,7 @@ pub(crate) fn announce_stop(store: &mut Store, out: &mut Effects) {
     for index in sent.map(|(index, _)| index).collect::<Vec<_>>() {
         report(store, store.jobs[index].holders(), index);
     }
-    store.flush_outbox(out);
+    send::flush_outbox(store, out);
     store.nodes.send_all(store.nodes.current(), &Message::Stopping, out);
 }
 
@@ -109,7 +110,7 @@ pub(crate) fn disown(store: &mut Store, node: NodeIndex, id: JobId, out: &mut Ef
     // That counts as consent to any bid, so a transfer that is still on its way here is void.
     store.disowned.insert(id, store.rt.now);
     if store.nodes.current().intersection(store.nodes.linked()).contains(node) {
-        store.outbox.lack(node, id);
+        store.rt.outbox.lack(node, id);
     } else if !legacy::disown(store, node, id, out) {
         store.references.note_unanswered(node);
     }
@@ -177,8 +178,11 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let others = store.jobs[index].holders().intersection(store.nodes.current());
-        others.without(NodeSet::only(sender)).iter().for_each(|node| store.outbox.report(node, told.clone()));
-        store.flush_outbox(out);
+        others
+            .without(NodeSet::only(sender))
+            .iter()
+            .for_each(|node| store.rt.outbox.report(node, told.clone()));
+        send::flush_outbox(store, out);
         copy::give_up_replica(store, index, out);
         self.bids.settle(store, &told.job);
     }

@@ -12,6 +12,7 @@ use super::report;
 use crate::bus::Features;
 use crate::engine::api::effect::{Effects, Outgoing};
 use crate::engine::api::request::Replication;
+use crate::engine::replication::send;
 use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -51,7 +52,7 @@ pub(crate) fn send_to_queue(store: &mut Store, jobs: &[JobIndex], to: NodeIndex,
             store.emit(Event::BecameReplica(store.jobs[index].id));
         }
     }
-    store.flush_outbox(out);
+    send::flush_outbox(store, out);
     if images > 0 {
         store.nodes.send(to, Outgoing::YourJobs { images: out.images_since(mark) }, out);
     }

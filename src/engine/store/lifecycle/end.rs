@@ -143,7 +143,7 @@ impl Store {
         self.disowned.clear();
         self.outcomes.clear();
         self.wheel.clear();
-        self.outbox = Default::default();
+        self.rt.outbox = Default::default();
         self.jobs.clear();
         self.queues.clear();
         self.memory.forget_jobs();

@@ -273,7 +273,7 @@ impl PolicyMap {
     }
 
     /// Drops the tombstones up to this time.
-    pub(super) fn drop_deletions(&mut self, until: HybridClock) {
+    pub(crate) fn drop_deletions(&mut self, until: HybridClock) {
         while let Some(Tombstone { digest, name, field, .. }) = self.tombstones.pop_until(until) {
             let (entries, key) = self.entries_for(&name, &field);
             let entry = entries.get_mut(key).expect("a tombstone has its entry");
@@ -288,12 +288,12 @@ impl PolicyMap {
     }
 
     /// The time up to which tombstones should be dropped next.
-    pub(super) fn next_deletions(&self) -> Option<HybridClock> {
+    pub(crate) fn next_deletions(&self) -> Option<HybridClock> {
         self.tombstones.end_of_round(self.space.excess_of(self.tombstones.len()))
     }
 
     /// A sum over the tombstones up to this time.
-    pub(super) fn digest_of_deletions(&self, until: HybridClock) -> u64 {
+    pub(crate) fn digest_of_deletions(&self, until: HybridClock) -> u64 {
         self.tombstones.digest(until)
     }
 

@@ -1,9 +1,8 @@
-//! Queue policies: applying a change to the queues, telling the other nodes, and storing the map with the node table.
+//! Queue policies: applying a change to the queues, and storing the map with the node table.
 //!
 //! A queue holds the policy that applies to it, resolved when the queue is created and again when the map changes. A queue
 //! without any holds an empty pointer.
 
-pub(super) mod deletions;
 pub(crate) mod map;
 pub(crate) mod sweep;
 pub(crate) mod users;
@@ -12,10 +11,8 @@ use super::Store;
 use super::job::Job;
 use super::phase::Phase;
 use super::tenants::Tenants;
-use crate::bus::internal::Message;
 use crate::bus::{Features, NodesConf};
 use crate::engine::api::effect::{Effect, Effects};
-use crate::engine::api::policy::PolicyField;
 use crate::engine::api::policy::purge::is_of_purge;
 use crate::engine::api::request::PauseState;
 use crate::engine::runtime::event::{Event, Lifecycle};
@@ -118,17 +115,13 @@ impl Store {
         }
     }
 
-    /// Sets or deletes fields for a name, here and in the whole cluster.
-    pub(crate) fn change_policy(&mut self, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
-        if values.is_empty() {
-            return;
-        }
+    /// Sets or deletes fields for a name. Returns what the other nodes must hear.
+    pub(crate) fn set_policy(&mut self, name: &[u8], values: Vec<FieldValue>) -> Vec<PolicyRow> {
         let rows = self.set_rows(name, values);
         self.policy_changed(name);
         self.storing_policies.at_once();
         self.note_purges(&rows);
-        self.tell_policies(name, rows, out);
-        self.collect_deletions(out);
+        rows
     }
 
     /// Whether a deletion is recorded although this node lacks the value: it is joining, and may get the value yet.
@@ -185,8 +178,8 @@ impl Store {
         self.rt.work_by(due);
     }
 
-    /// Sets or deletes fields of a schedule, here and in the whole cluster.
-    pub(crate) fn change_schedule(&mut self, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+    /// Sets or deletes fields of a schedule. Returns what the other nodes must hear.
+    pub(crate) fn set_schedule(&mut self, name: &[u8], values: Vec<FieldValue>) -> Vec<PolicyRow> {
         let [.., run] = SCHEDULE_FIELDS;
         let has_run = values.iter().all(|(field, _)| **field == *run);
         let rows = self.set_rows(name, values);
@@ -196,8 +189,7 @@ impl Store {
             self.store_policies_soon();
             self.storing_policies.at_once();
         }
-        self.tell_policies(name, rows, out);
-        self.collect_deletions(out);
+        rows
     }
 
     /// Another node has told something about a schedule.
@@ -206,7 +198,7 @@ impl Store {
         self.emit(Event::ScheduleChanged(name.into()));
     }
 
-    /// Puts values into this node's map, and returns what the others must hear.
+    /// Puts values into this node's map.
     fn set_rows(&mut self, name: &[u8], values: Vec<FieldValue>) -> Vec<PolicyRow> {
         let stamp = Some(self.queues.policies.next_stamp(self.rt.now, self.nodes.me()));
         let rows =
@@ -276,20 +268,6 @@ impl Store {
         self.storing_policies.keeps_pauses = true;
     }
 
-    /// Tells all nodes what has just been set for a name.
-    fn tell_policies(&mut self, name: &[u8], rows: Vec<PolicyRow>, out: &mut Effects) {
-        let able = self.nodes.those_with(Features::SKIPS);
-        let pauses = rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes());
-        for rows in rows.chunks(ROWS) {
-            self.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
-        }
-        if pauses && !name.ends_with(b"*") {
-            let PauseState { input, output } = self.queues.policies.untimed_pause(name);
-            let message = Message::Pause { queue: name.to_vec().into(), input, output };
-            self.nodes.send_all(self.nodes.members().without(able), &message, out);
-        }
-    }
-
     /// Whether the queue was purged after the job was created, and the job still is to be delivered.
     pub(crate) fn is_purged(&self, job: &Job) -> bool {
         self.is_purged_by(job, |filter| filter.admits(self.jobs.extras(job)))
@@ -318,8 +296,9 @@ impl Store {
         }
     }
 
+    /// The same whether or not it has changed.
     #[cold]
-    fn save_nodes(&mut self, out: &mut Effects) {
+    pub(crate) fn save_nodes(&mut self, out: &mut Effects) {
         self.storing_policies.stored(self.rt.now);
         self.rt.effort.add_save();
         let changes = self.queues.policies.take_unsaved().zip(self.users.take_unsaved());
@@ -372,6 +351,3 @@ impl Store {
         }
     }
 }
-
-/// Most values in one message.
-pub(crate) const ROWS: usize = 200;

@@ -7,11 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::ROWS;
 use super::map::{Cursor, PolicyMap};
-use crate::bus::Features;
-use crate::bus::internal::Message;
-use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{ChangedUser, UserRules, UsersChange};
 use crate::engine::store::Store;
 use crate::types::policy::RowRef;
@@ -161,8 +157,8 @@ impl Store {
         }
     }
 
-    /// Changes users, stores them and tells the other nodes.
-    pub(crate) fn change_users(&mut self, change: UsersChange, out: &mut Effects) {
+    /// Changes users and stores them. Returns the rows that have changed.
+    pub(crate) fn set_users(&mut self, change: UsersChange) -> Vec<PolicyRow> {
         // A node remembers removed users for as long as it has room, so that no old file brings them back.
         if self.users.map.has_many_deletions() {
             self.users.map.drop_old_deletions(self.rt.now);
@@ -181,12 +177,7 @@ impl Store {
             self.users.map.mark_all_unsaved();
             self.nodes.must_be_saved();
         }
-        if self.users.are_shared {
-            let able = self.nodes.those_with(Features::SKIPS);
-            for rows in rows.chunks(ROWS) {
-                self.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
-            }
-        }
+        rows
     }
 
     /// Takes a row if it is later than what this node knows. The step stores it: a restart must bring no user back.

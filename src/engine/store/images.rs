@@ -1,93 +1,20 @@
-//! Messages to other nodes: which nodes get one, how a job is written into it, and the lists that are sent when a step ends.
-
-use std::collections::BTreeMap;
+//! How a job and its ownership record are written down for other nodes.
 
 use super::Store;
 use super::job::JobFlags;
 use super::phase::Phase;
-use crate::bus::Notice;
-use crate::bus::internal::{Bid, JobReport, Message};
-use crate::engine::api::effect::{Effects, Image, ImageFields, Outgoing};
+use crate::bus::internal::JobReport;
+use crate::engine::api::effect::{Effects, Image, ImageFields};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::extras::{
     DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, OWNERSHIP, PROGRESS, QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
 };
-use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
-
-/// The most jobs in one message.
-const LONGEST_LIST: usize = 1000;
+use crate::types::{Extras, NodeSet, Span32};
 
 /// The extras that the owner changes while a job lives.
 const CHANGING: [Tag; 6] = [TIMEOUTS, DELIVERIES, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
 
-/// What a step has to tell each node about the owners of jobs, in order. Neighbours of one kind share a message.
-#[derive(Debug, Default)]
-pub(crate) struct Outbox(BTreeMap<u16, Vec<Message<'static>>>);
-
-impl Outbox {
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(crate) fn report(&mut self, node: NodeIndex, report: JobReport) {
-        let messages = self.0.entry(node.0).or_default();
-        match messages.last_mut() {
-            Some(Message::State { jobs }) if jobs.len() < LONGEST_LIST => jobs.push(report),
-            _ => messages.push(Message::State { jobs: vec![report] }),
-        }
-    }
-
-    pub(crate) fn bid(&mut self, node: NodeIndex, bid: Bid) {
-        let messages = self.0.entry(node.0).or_default();
-        match messages.last_mut() {
-            Some(Message::Bids { bids }) if bids.len() < LONGEST_LIST => bids.push(bid),
-            _ => messages.push(Message::Bids { bids: vec![bid] }),
-        }
-    }
-
-    pub(crate) fn consent(&mut self, node: NodeIndex, job: JobId, number: u32) {
-        let messages = self.0.entry(node.0).or_default();
-        match messages.last_mut() {
-            Some(Message::Consent { bids }) if bids.len() < LONGEST_LIST => bids.push((job, number)),
-            _ => messages.push(Message::Consent { bids: vec![(job, number)] }),
-        }
-    }
-
-    pub(crate) fn lack(&mut self, node: NodeIndex, job: JobId) {
-        let messages = self.0.entry(node.0).or_default();
-        match messages.last_mut() {
-            Some(Message::LackJobs { jobs }) if jobs.len() < LONGEST_LIST => jobs.push(job),
-            _ => messages.push(Message::LackJobs { jobs: vec![job] }),
-        }
-    }
-}
-
 impl Store {
-    /// Sends what the outbox has collected.
-    pub(crate) fn flush_outbox(&mut self, out: &mut Effects) {
-        for (node, messages) in std::mem::take(&mut self.outbox.0) {
-            for message in messages {
-                if self.able_to_read(NodeSet::only(NodeIndex(node)), &message).is_empty() {
-                    continue;
-                }
-                self.nodes.send(NodeIndex(node), Outgoing::Other(Box::new(message)), out);
-            }
-        }
-    }
-
-    /// Tells one node something about a job.
-    pub(crate) fn tell(&mut self, node: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
-        self.nodes.send(node, Outgoing::Notice { job, notice }, out);
-    }
-
-    /// Tells several nodes something about a job; this node is not among them even if it is in the set.
-    pub(crate) fn tell_all(&mut self, nodes: NodeSet, job: JobId, notice: Notice, out: &mut Effects) {
-        for node in nodes.intersection(self.nodes.linked()).iter() {
-            self.tell(node, job, notice, out);
-        }
-    }
-
     /// The nodes that a job can be sent to now, with everything that it has. On a new link a node is spoken to as one of RC1
     /// until it says what it knows, and would get the job without its extras: it is asked a moment later.
     pub(crate) fn takers_of(&self, index: JobIndex) -> NodeSet {
@@ -178,20 +105,5 @@ impl Store {
             extras.set(OWNERSHIP, &self.report_of(index).to_bytes(self.rt.now));
         }
         out.add_image(fields, queue, &job.body, nodes, &extras)
-    }
-
-    /// Sends a message to those of these nodes that have the features that it needs.
-    pub(crate) fn send_if_supported(
-        &mut self,
-        nodes: NodeSet,
-        message: &Message<'static>,
-        out: &mut Effects,
-    ) {
-        let able = self.able_to_read(nodes, message);
-        self.nodes.send_all(able, message, out);
-    }
-
-    fn able_to_read(&self, nodes: NodeSet, message: &Message<'_>) -> NodeSet {
-        message.needs().map_or(nodes, |features| nodes.intersection(self.nodes.those_with(features)))
     }
 }

@@ -1,0 +1,60 @@
+//! Changes of policies, schedules and users that are made at this node: they take effect here, and go to all members at once.
+
+use crate::bus::Features;
+use crate::bus::internal::Message;
+use crate::engine::api::effect::Effects;
+use crate::engine::api::input::UsersChange;
+use crate::engine::api::policy::PolicyField;
+use crate::engine::api::request::PauseState;
+use crate::engine::runtime::event::Event;
+use crate::engine::store::Store;
+use crate::engine::store::policy::FieldValue;
+use crate::types::{NodeSet, PolicyRow};
+
+/// Most values in one message.
+pub(super) const ROWS: usize = 200;
+
+/// Sets or deletes fields for a name.
+pub(crate) fn change_policy(store: &mut Store, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+    if values.is_empty() {
+        return;
+    }
+    let rows = store.set_policy(name, values);
+    let told = send_rows(store, &rows, out);
+    if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {
+        let PauseState { input, output } = store.queues.policies.untimed_pause(name);
+        let message = Message::Pause { queue: name.to_vec().into(), input, output };
+        store.nodes.send_all(store.nodes.members().without(told), &message, out);
+    }
+    note_deletions(store);
+}
+
+/// Sets or deletes fields of a schedule.
+pub(crate) fn change_schedule(store: &mut Store, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+    let rows = store.set_schedule(name, values);
+    send_rows(store, &rows, out);
+    note_deletions(store);
+}
+
+pub(crate) fn change_users(store: &mut Store, change: UsersChange, out: &mut Effects) {
+    let rows = store.set_users(change);
+    if store.users.are_shared {
+        send_rows(store, &rows, out);
+    }
+}
+
+/// Returns the members that can read such rows.
+fn send_rows(store: &mut Store, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
+    let able = store.nodes.those_with(Features::SKIPS);
+    for rows in rows.chunks(ROWS) {
+        store.nodes.send_all(able, &Message::Policies { rows: rows.to_vec() }, out);
+    }
+    able
+}
+
+/// Has tombstones collected in this step, if there are many.
+pub(super) fn note_deletions(store: &mut Store) {
+    if store.queues.policies.has_many_deletions() {
+        store.emit(Event::ManyDeletions);
+    }
+}
