@@ -93,9 +93,14 @@ impl Driver {
             if timeline.entries.is_empty() { settled } else { settled + timeline.repair_time } + 2 * SECOND;
         self.run_while(|driver| driver.cluster.now() < repaired);
         self.lift_limits();
-        self.finish_jobs();
+        let known = self.finish_jobs();
         self.ask_about_results();
         self.run_while(Driver::has_active_clients);
+        // A task that has paused for longer than the workers stayed can have added jobs since.
+        if self.cluster.census.live.iter().any(|index| *index >= known) {
+            self.finish_jobs();
+            self.run_while(Driver::has_active_clients);
+        }
         (0..self.cluster.world.nodes.len()).for_each(|node| self.cluster.world.audit(node));
     }
 
@@ -294,15 +299,17 @@ impl Driver {
         }
     }
 
-    /// Commits the prepared jobs, cancels those that are due in days, and acknowledges all others.
-    fn finish_jobs(&mut self) {
-        let start = self.cluster.now();
+    /// Commits the prepared jobs, cancels those that are due in days, and acknowledges all others. Returns how many jobs
+    /// there had been at its last look.
+    fn finish_jobs(&mut self) -> usize {
+        let (start, mut known) = (self.cluster.now(), 0);
         let (mut handled, mut busy_at) = (BTreeSet::new(), start);
         // A task that has met a full queue pauses.
         let has_task = self.cluster.calls.iter().any(|call| ["REPLAY", "MOVE"].contains(&call.name()));
         let idle = if has_task { 5 * SECOND } else { 2 * SECOND };
         while self.cluster.now() < (busy_at + idle).min(start + FINISH_WITHIN) && !self.has_failed() {
             let (now, mut queues) = (self.cluster.now(), BTreeSet::new());
+            known = self.cluster.census.jobs.len();
             for index in self.cluster.census.live.clone() {
                 let job = &self.cluster.census.jobs[index];
                 let sample = job.at(now);
@@ -327,6 +334,7 @@ impl Driver {
             }
             self.run_while(|driver| driver.cluster.now() < now + SECOND / 2);
         }
+        known
     }
 
     fn last_word_on(&self, index: usize) -> Option<String> {

@@ -217,11 +217,13 @@ impl<'a> Model<'a> {
                 (false, true) => other.finished < family.sent,
                 (false, false) => true,
             };
-            // THEN passes the key of the acknowledged job on, whatever window covers it.
+            // THEN passes the key of the acknowledged job on, whatever window covers it. If a fault has left "one job per side",
+            // that adds none to them.
+            let is_rival = |last: &Tracked<'_>| last.gone() >= family.sent && job.born() < family.sent;
             let passes_key_on = family.source == Source::Chain
-                && self
-                    .with_key(family)
-                    .any(|last| last.id == family.call().word(1) && (last.id == job.id || !lives));
+                && self.with_key(family).any(|last| {
+                    last.id == family.call().word(1) && (last.id == job.id || !lives || is_rival(last))
+                });
             (lives || is_in_window)
                 && has_key
                 && !passes_key_on

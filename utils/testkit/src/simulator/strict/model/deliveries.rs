@@ -178,7 +178,8 @@ impl<'a> Model<'a> {
                 && !self.timeline.is_quiet(job.admitted(), call.finished + PROPAGATION);
             // A power loss brings back a job whose end was not synced.
             let synced = if self.history.aof == Some(SyncPolicy::No) { at } else { settled + 3 * SECOND };
-            let is_revived = self.history.aof.is_some() && self.lost_power(involved, call.sent, synced);
+            let is_revived = self.history.aof.is_some() && self.lost_power(involved, call.sent, synced)
+                || self.is_made_again(job, at);
             if at > binds_from
                 && !may_be_unheard
                 && !is_revived
@@ -206,6 +207,17 @@ impl<'a> Model<'a> {
                 );
             }
         }
+    }
+
+    /// "A power loss revives a holder's unsynced AOF", and with it a source whose dead letter has ended and is forgotten.
+    fn is_made_again(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
+        job.between(job.born(), at).any(|sample| sample.held == 0)
+            && sources.any(|source| {
+                self.lost_power(source.holders(at), job.born(), at)
+                    && source.between(job.born(), at).any(|sample| sample.held == 0)
+                    && source.gone() > job.born() + 60 * SECOND
+            })
     }
 
     /// Whether one of these nodes lost power without `appendfsync always`.
@@ -253,9 +265,13 @@ impl<'a> Model<'a> {
             }
             return;
         }
-        // DELJOB takes away what a node knows of the lease.
-        let is_deleted = job.effective(&["DELJOB"]).next().is_some();
+        // DELJOB takes away what a node knows of the lease. So does a FASTACK, which "is sent once", if a holder is away.
+        let is_unheard =
+            |call: &Call| call.sent <= second.at && !self.timeline.is_quiet(call.sent, call.sent);
+        let is_deleted =
+            job.effective(&["DELJOB"]).next().is_some() || job.effective(&["FASTACK"]).any(is_unheard);
         if is_deleted
+            || self.is_made_again(job, second.at)
             || self.timeline.has_fault(involved, first.at, second.at)
                 && !self.is_lease_known(job, first, second.at)
             || self.is_enqueued(job, first.at, second.at)
@@ -338,7 +354,9 @@ impl<'a> Model<'a> {
                 let others = job
                     .effective(&["ACKJOB", "FASTACK", "CANCEL", "DELJOB", "NACK"])
                     .any(|other| other.sent <= at && !std::ptr::eq(other, *call));
+                // A job is delivered "until its TTL, a command or a queue policy ends it". A stopped node still shows it.
                 !others
+                    && job.expires > at + SKEW
                     && !self.is_enqueued(job, delivery.at, at)
                     && job.gone() > at + PROPAGATION
                     && self.moves(job, at).is_empty()

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::super::SECOND;
-use super::super::disruption::{Kind, PROPAGATION};
+use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
 use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
 use super::families::{Family, Source};
-use super::origins::Origin;
+use super::origins::{Entry, Origin};
 use super::{Model, SKEW, Tracked, matches, passes};
 
 impl<'a> Model<'a> {
@@ -135,7 +135,7 @@ impl<'a> Model<'a> {
                 "moved"
             }
             () if self.has_entered_topic_again(job, at) => "moved",
-            () if self.is_purged(&job.queue, job.family, job.created, at) => "purged",
+            () if self.is_purged(&job.queue, job.family, self.first_created(job), at) => "purged",
             () if at != u64::MAX && at + SKEW >= job.expires && !self.needs_dead_letter(job) => "expired",
             () if self.is_replaced(job, at) => "replaced",
             () if self.is_discarded_at_commit(job, at) => "discarded at its commit",
@@ -144,6 +144,17 @@ impl<'a> Model<'a> {
             () if job.has_twin && self.meets_twin(job) => "merged with the same successor",
             () => return None,
         })
+    }
+
+    /// "Both sides deliver the jobs that they hold", so both can make one dead letter, and the earlier one may never be seen.
+    fn first_created(&self, job: &Tracked<'a>) -> u64 {
+        let is_split = |entry: &&Entry| {
+            entry.origin == Origin::DeadLetter
+                && entry.source.is_some_and(|source| {
+                    self.timeline.has_fault(self.jobs[source].holders(job.born()), entry.from, job.born())
+                })
+        };
+        job.origins.iter().filter(is_split).map(|entry| entry.from).fold(job.created, u64::min)
     }
 
     /// The losses that the guarantees allow.
@@ -276,8 +287,15 @@ impl<'a> Model<'a> {
         let has_landed = |queue: &&str| {
             self.has_landed(job.family, queue, (job.admitted(), job.gone()), Some(job)) || may_be_lost(queue)
         };
+        // "A policy change takes effect on its own side": the other side has made the same dead letter, and has fanned it out.
+        let is_bound_elsewhere = job.dead_from.is_some()
+            && self.timeline.has_fault(ALL_NODES, job.born(), job.born())
+            && self.members(job.family).any(|next| {
+                routes.may.contains(next.queue.as_str())
+                    && (job.admitted()..=job.gone()).contains(&next.born())
+            });
         routes.may_be_topic
-            && !job.was_queued()
+            && (!job.was_queued() || is_bound_elsewhere)
             && job.gone() != u64::MAX
             && routes.must.iter().all(has_landed)
     }
@@ -502,7 +520,17 @@ impl<'a> Model<'a> {
         let is_rival =
             |other: &Tracked<'a>| other.index != job.index && other.may_be_root() && is_committed(other);
         let has_rival = match family.source {
-            Source::Schedule => self.members(job.family).any(|other| is_rival(other) && other.gone() > at),
+            Source::Schedule => {
+                // The other side may have had another definition of the schedule.
+                let is_redefined = |other: &Family<'_>| {
+                    (other.source, other.tick, other.call().word(2))
+                        == (family.source, family.tick, family.call().word(2))
+                        && other.body != family.body
+                        && other.sent <= at
+                };
+                self.members(job.family).any(|other| is_rival(other) && other.gone() > at)
+                    || self.families.iter().any(is_redefined)
+            }
             // THEN "is idempotent on any node for ten minutes", so a job has one successor.
             Source::Chain => self.jobs.iter().any(|twin| {
                 self.family(twin).source == Source::Chain

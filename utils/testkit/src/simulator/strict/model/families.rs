@@ -128,7 +128,12 @@ pub fn of(history: &History) -> Vec<Family<'_>> {
 }
 
 /// Adds a job to its family. Each time of a schedule starts a family of its own.
-pub fn join<'a>(families: &mut Vec<Family<'a>>, job: &'a Job, index: usize) -> Option<usize> {
+pub fn join<'a>(
+    history: &History,
+    families: &mut Vec<Family<'a>>,
+    job: &'a Job,
+    index: usize,
+) -> Option<usize> {
     let mut at = families.iter().position(|family| family.body == job.body)?;
     if families[at].source == Source::Schedule {
         let tick = Some(job.attribute("due").unwrap_or_default());
@@ -141,7 +146,10 @@ pub fn join<'a>(families: &mut Vec<Family<'a>>, job: &'a Job, index: usize) -> O
         // "A key or a schedule's time has one job per side", and one side may have begun earlier and finished later.
         families[at].sent = families[at].sent.min(job.created.saturating_sub(super::SKEW));
         // A topic can retain and drop the schedule's own job before any node has shown it.
-        if let Some(due) = job.attribute("due").and_then(time_of)
+        let name = families[at].call().word(2);
+        let is_run = |call: &&Call| (call.name(), call.word(1), call.word(2)) == ("CRON", "RUN", name);
+        let first_run = || history.calls.iter().find(is_run).map(|call| call.sent);
+        if let Some(due) = job.attribute("due").map_or_else(first_run, time_of)
             && job.queue != families[at].queue
         {
             families[at].sent = families[at].sent.min(due);

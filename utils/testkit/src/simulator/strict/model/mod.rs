@@ -24,7 +24,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::disruption::Timeline;
-use super::history::{Call, History, Job, duration, is_id};
+use super::history::{Call, History, Job, Reply, duration, is_id};
 use super::{MS, Violation};
 use families::{Family, Source};
 use filters::passes;
@@ -119,7 +119,7 @@ impl<'a> Model<'a> {
     fn track_jobs(&mut self) {
         let mut by_id: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for job in &self.history.jobs {
-            let Some(family) = families::join(&mut self.families, job, self.jobs.len()) else {
+            let Some(family) = families::join(self.history, &mut self.families, job, self.jobs.len()) else {
                 self.report("job-invented", job.born(), &job.body, format!("nobody added {}", job.id));
                 continue;
             };
@@ -154,6 +154,11 @@ impl<'a> Model<'a> {
                     }),
                     // The census misses only what a process held for less than one event before it crashed.
                     None if self.timeline.has_fault(1 << call.node, *at, *at) => {}
+                    // "After `NOREPL`, a keyed job stays". A CANCEL KEY that waited behind it ends it in the step of its delivery.
+                    None if self.effective("CANCEL").any(|call| {
+                        (call.word(1), call.word(2)) == ("KEY", queue)
+                            && call.result == Some((*at, Reply::Int(1)))
+                    }) => {}
                     None => self.report("job-invented", *at, body, format!("no node stored {id} in {queue}")),
                 }
             }

@@ -2,7 +2,7 @@
 //! has the properties that its origin gives it.
 
 use super::super::SECOND;
-use super::super::disruption::ALL_NODES;
+use super::super::disruption::{ALL_NODES, Kind};
 use super::super::history::{Call, duration, ms};
 use super::families::Source;
 use super::{Model, SKEW, Tracked, passes};
@@ -225,8 +225,26 @@ impl<'a> Model<'a> {
         let may_wait = self.may_wait_for_room(job);
         let is_next_letter =
             |next: &Tracked<'_>| next.index > job.index && next.queue == job.queue && !job.was_queued();
+        // Jobs fan out "even at a node that has not received the binding yet", such as one that is cut off while it joins.
+        let (node, sent) = (self.family(job).call().node, self.family(job).sent);
+        let is_cut_off =
+            self.timeline.during(sent, sent).any(|entry| entry.kind == Kind::Join && entry.node == node)
+                && self.timeline.has_fault(ALL_NODES, sent, job.born());
+        // `drop-oldest` and its like can drop the job of a bound queue before any node has shown it.
+        let is_dropped = job.replicate == 1
+            && job.gone() <= by
+            && !routes.may.is_empty()
+            && routes.may.iter().all(|queue| {
+                self.may_overflow(
+                    queue,
+                    job.gone(),
+                    job.gone(),
+                    &["drop-oldest", "drop-newest", "drop-expiring"],
+                )
+            });
         routes.may_be_topic
-            && ((routes.may_stay || may_wait) && self.members(job.family).any(is_successor)
+            && ((routes.may_stay || may_wait || is_cut_off) && self.members(job.family).any(is_successor)
+                || routes.may_stay && is_dropped && job.gone() != u64::MAX
                 || may_wait && self.members(job.family).any(is_next_letter))
     }
 

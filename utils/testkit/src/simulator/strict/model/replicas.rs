@@ -2,6 +2,7 @@
 //! lowers their number, and repair restores it. During a hand-off a node counts if it has the source or the replacement.
 
 use super::super::SECOND;
+use super::super::disruption::{Disruption, Kind};
 use super::super::scenario::{Nodes, show_nodes};
 use super::families::Source;
 use super::origins::Origin;
@@ -153,12 +154,30 @@ impl<'a> Model<'a> {
             None | Some("moved" | "dead-lettered") => false,
             Some(end) => end == "purged" || !self.timeline.is_quiet(job.born(), at),
         };
-        job.born() <= at + SECOND
+        // "A power loss revives a holder's unsynced AOF": what follows from that has no replicas before it.
+        let precedes_crash =
+            self.timeline.during(at, job.born()).any(|fault| fault.kind.is_crash() && fault.from > at);
+        let exists = job.born() <= at + SECOND && !precedes_crash;
+        exists
             // A replica that a power loss revives, or that arrives late, begins another life.
             && job.between(at.max(job.born()), later).all(|sample| sample.held != 0)
             && !(job.between(job.born(), at).any(|sample| sample.held == 0) && self.end_of(job, at).is_some())
             && !is_ending
             && !may_linger()
+    }
+
+    /// A node whose disk is full "takes no replicas": it has those of bound jobs only until its process ends.
+    fn unwritten_replicas(&self, index: usize, from: u64, to: u64) -> u32 {
+        let is_lost = |full: &&Disruption| {
+            let is_unwritten = |job: &Tracked<'_>| {
+                job.origins.iter().any(|entry| entry.fanned_out) && full.overlaps(job.born(), job.born())
+            };
+            let stops = |entry: &Disruption| entry.kind.is_exclusive() && entry.affects(1 << full.node);
+            full.kind == Kind::DiskFull
+                && self.members(index).any(|job| is_unwritten(job) && job.holders(to) & 1 << full.node != 0)
+                && self.timeline.during(full.from, full.recovered().min(to)).any(stops)
+        };
+        self.timeline.during(from, to).filter(is_lost).count() as u32
     }
 
     /// True if it has reported a violation.
@@ -173,7 +192,8 @@ impl<'a> Model<'a> {
         let is_due = repaired == at && at > family.finished + self.timeline.repair_time;
         let since = repaired.max(family.sent);
         let staying = self.timeline.fewest_staying(since, at);
-        let lost = self.timeline.data_losses(self.holders_of_family(index, 0, at), since, at);
+        let lost = self.timeline.data_losses(self.holders_of_family(index, 0, at), since, at)
+            + self.unwritten_replicas(index, since, at);
         let (kind, needed) = match is_due {
             true if self.may_refuse_copies(index, 0, at) => {
                 ("repair-blocked-by-pause", promise.wanted.min(staying))
@@ -195,9 +215,9 @@ impl<'a> Model<'a> {
                         .iter()
                         .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
                     // "A dead letter created while holders are down lacks replicas until they return", and a purge has taken
-                    // those of its source.
+                    // those of its source. A moved job is only "as safe as [its] source" too.
                     let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
-                    let lost_its_source = job.dead_from.is_some()
+                    let lost_its_source = (job.dead_from.is_some() || job.may_be_from(Origin::Move))
                         && sources.any(|source| self.is_purged(&source.queue, index, source.created, at));
                     (job.attribute("prepared-job").is_some() || is_bound_letter || lost_its_source)
                         && !self.timeline.is_quiet(job.born(), job.born())
