@@ -1,0 +1,76 @@
+"""Producers and workers that keep going while nodes are killed and started, and check that no confirmed job is lost."""
+
+import contextlib
+import itertools
+import threading
+from collections.abc import Callable, Iterator
+
+from servers import Connection, wait_for
+
+QUEUE = "load"
+# Producers stay at most so many jobs ahead of the workers.
+AHEAD = 2000
+RECONNECT_SECONDS = 0.02
+
+
+class Load:
+    def __init__(self) -> None:
+        self.confirmed: set[bytes] = set()
+        self.delivered: set[bytes] = set()
+        self.numbers = itertools.count()
+        self.has_enough = threading.Event()
+        self.is_over = threading.Event()
+
+    def produce(self, connection: Connection) -> None:
+        if len(self.confirmed) > len(self.delivered) + AHEAD:
+            self.has_enough.wait(RECONNECT_SECONDS)
+            return
+        body = str(next(self.numbers))
+        reply = connection.ask("ADDJOB", QUEUE, body, 1000, "REPLICATE", 2, "RETRY", 2, "TTL", 600)
+        if not reply:
+            raise ConnectionResetError
+        if reply.startswith(b"+"):
+            self.confirmed.add(body.encode())
+
+    def work(self, connection: Connection) -> None:
+        jobs = connection.ask("GETJOB", "TIMEOUT", 100, "COUNT", 20, "FROM", QUEUE)
+        if not isinstance(jobs, list):
+            raise ConnectionResetError
+        # A node that is killed can leave a part of its reply.
+        jobs = [job for job in jobs if isinstance(job, list) and len(job) == 3 and job[2]]
+        if jobs:
+            self.delivered.update(job[2] for job in jobs)
+            connection.ask("ACKJOB", *[job[1].decode() for job in jobs])
+
+
+def repeat(step: Callable[[Connection], None], port: int, stop: threading.Event) -> None:
+    while not stop.is_set():
+        with contextlib.suppress(OSError, ValueError):
+            connection = Connection(port)
+            while not stop.is_set():
+                step(connection)
+        stop.wait(RECONNECT_SECONDS)
+
+
+@contextlib.contextmanager
+def steady_load(ports: list[int], finish: Callable[[], None]) -> Iterator[None]:
+    """One producer and one worker at each port. At the end the workers go on until `finish` has returned."""
+    load = Load()
+    roles = [(load.produce, load.has_enough), (load.work, load.is_over)]
+    threads = [
+        threading.Thread(target=repeat, args=(step, port, stop), daemon=True) for step, stop in roles for port in ports
+    ]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+        load.has_enough.set()
+        for producer in threads[: len(ports)]:
+            producer.join()
+        finish()
+        wait_for(lambda: load.confirmed <= load.delivered)
+    finally:
+        load.has_enough.set()
+        load.is_over.set()
+    assert load.confirmed, "no job was confirmed"
+    print(f"ok: all {len(load.confirmed)} jobs that were confirmed meanwhile were delivered", flush=True)
