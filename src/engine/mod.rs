@@ -67,6 +67,8 @@ pub(crate) use stored::RowWalk;
 
 /// The core's own types, which may grow.
 pub(crate) mod internal {
+    #[cfg(test)]
+    pub(crate) use super::api::body::{BodyView, JobBody};
     pub use super::api::effect::{Effect, Effects, Outgoing};
     pub use super::api::input::{ChangedUser, Control, Input, UnresolvedSeeds};
     pub use super::api::reply::{PartialCause, Refusal, Reply};

@@ -92,6 +92,18 @@ impl NodeSet {
         NodeSet(1 << node.0)
     }
 
+    /// The set with a node for each bit.
+    #[cfg(feature = "server")]
+    pub(crate) const fn from_bits(bits: u64) -> NodeSet {
+        NodeSet(bits)
+    }
+
+    /// A bit for each node.
+    #[cfg(feature = "server")]
+    pub(crate) const fn bits(self) -> u64 {
+        self.0
+    }
+
     /// Adds a node.
     pub fn insert(&mut self, node: NodeIndex) {
         *self = self.union(NodeSet::only(node));

@@ -20,8 +20,8 @@ pub struct SpilledBody {
 
 /// Tells a segment from those with the same number that other nodes have written, or this one at another time.
 ///
-/// References hold it, and checksums cover it. Three bytes are what a job's record in memory has to spare.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// References hold it, and checksums cover it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SegmentKey(pub(crate) Option<[u8; 3]>);
 
 impl SegmentKey {

@@ -3,7 +3,7 @@ use std::io::IoSlice;
 use super::encoding::encode_reply;
 use super::*;
 use crate::bus::{NodeFlags, NodeLine, NodesConf};
-use crate::engine::internal::{Effects, Refusal, Reply};
+use crate::engine::internal::{BodyView, Effects, JobBody, Refusal, Reply};
 use crate::engine::{
     ClusterInfo, HelloNode, JobDetails, JobState, Moved, PauseState, QueueDetails, Rows, With,
 };
@@ -94,11 +94,11 @@ fn short_replies_have_the_published_types() {
 #[test]
 fn jobs_are_lists_of_three_or_with_counters_of_seven() {
     let mut effects = Effects::new();
-    effects.add_row(id(), b"other", &Body::copied(b"not asked for").into(), (9, 9), &Extras::NONE);
+    effects.add_row(id(), b"other", BodyView::Small(b"not asked for"), (9, 9), &Extras::NONE);
     let mark = effects.rows_mark();
     check(&Reply::Jobs { rows: Rows::EMPTY, with: With::default() }, &effects, "*0|");
-    effects.add_row(id(), b"q", &Body::copied(b"body").into(), (0, 0), &Extras::NONE);
-    effects.add_row(id(), b"", &Body::copied(b"").into(), (3, 65535), &Extras::NONE);
+    effects.add_row(id(), b"q", BodyView::Small(b"body"), (0, 0), &Extras::NONE);
+    effects.add_row(id(), b"", BodyView::Small(b""), (3, 65535), &Extras::NONE);
     let rows = effects.rows_since(mark);
     check(
         &Reply::Jobs { rows, with: With::default() },
@@ -119,7 +119,7 @@ fn a_long_body_is_sent_from_where_it_is() {
     let Body::Shared(block) = &body else { panic!("bodies of this length are shared") };
     let block = block.as_ptr();
     let mut effects = Effects::new();
-    effects.add_row(id(), b"q", &body.clone().into(), (1, 2), &Extras::NONE);
+    effects.add_row(id(), b"q", JobBody::from(body.clone()).view(), (1, 2), &Extras::NONE);
     let rows = effects.rows_since(0);
     let text = "x".repeat(Body::SHARED_FROM);
     let head = format!("*1|*7|$1|q|$40|{ID}|${}|{text}|", Body::SHARED_FROM);

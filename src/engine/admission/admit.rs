@@ -75,7 +75,7 @@ pub(crate) fn admit(
     settle_delay(store, &mut job);
     let name = store.queues.find(job.queue);
     let policy = store.policy_by_name(name, job.queue);
-    let spilled = source.and_then(|source| store.jobs[source].body.spilled());
+    let spilled = source.and_then(|source| store.jobs[source].body().spilled());
     let mut terms = terms(store, &job, &policy, source);
     let kept_here = origin == Origin::FanOut || !create::keeps_no_copies(store, terms.replicate);
     if source.is_none() {
@@ -196,7 +196,7 @@ pub(crate) fn derived_job<'a>(
 ) -> AddJob<'a> {
     AddJob::plain(
         queue,
-        store.jobs[source].body.to_body().map_or(BodyArg::Borrowed(b""), BodyArg::Kept),
+        store.jobs[source].body().to_body().map_or(BodyArg::Borrowed(b""), BodyArg::Kept),
         extras,
     )
 }
@@ -258,7 +258,7 @@ fn derived_terms(store: &Store, job: &AddJob<'_>, terms: Terms, policy: &Policy,
         true => (Span32::ZERO, 1),
         false => {
             let retry = if terms.retry.is_zero() { default_retry(terms.ttl) } else { terms.retry };
-            (retry, policy.replicate.unwrap_or(1).max(source.replicate.into()))
+            (retry, policy.replicate.unwrap_or(1).max(source.replicate().into()))
         }
     };
     Terms { ttl: terms.ttl, retry, replicate, replicate_min: 1 }

@@ -163,7 +163,7 @@ fn bound_queues<'a>(
     content: Content,
 ) -> Vec<Vec<&'a [u8]>> {
     let body = match content {
-        Content::Source(source) if store.jobs[source].body.spilled().is_some() => {
+        Content::Source(source) if store.jobs[source].body().spilled().is_some() => {
             // A dead letter or a status check cannot wait for the disk. It lists each queue that may want it: see `unwanted_by`.
             store.body_for_filters(&store.jobs[source]).and_then(Result::ok).unwrap_or_else(JsonBody::unknown)
         }

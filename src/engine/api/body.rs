@@ -6,14 +6,20 @@ use slimmer_box::SlimmerBox;
 
 use crate::types::{Body, BodyArg, SpilledBody};
 
-/// 16 bytes, like [`Body`]. The length of a small body takes four of them, which leaves room for the third variant.
+/// A body on its way into a record. The length of a small one takes two bytes.
 pub(crate) enum JobBody {
-    Small(SlimmerBox<[u8], u32>),
+    Small(SlimmerBox<[u8], u16>),
     Shared(Arc<Vec<u8>>),
     Spilled(SpilledBody),
 }
 
-const _: () = assert!(size_of::<JobBody>() == 16);
+/// The body that a record holds.
+#[derive(Clone, Copy)]
+pub(crate) enum BodyView<'a> {
+    Small(&'a [u8]),
+    Shared(&'a Arc<Vec<u8>>),
+    Spilled(SpilledBody),
+}
 
 impl JobBody {
     #[inline]
@@ -22,35 +28,46 @@ impl JobBody {
     }
 
     #[inline]
-    pub(crate) fn len(&self) -> usize {
+    pub(crate) fn view(&self) -> BodyView<'_> {
         match self {
-            JobBody::Small(bytes) => bytes.len(),
-            JobBody::Shared(bytes) => bytes.len(),
-            JobBody::Spilled(at) => at.len as usize,
+            JobBody::Small(bytes) => BodyView::Small(bytes),
+            JobBody::Shared(bytes) => BodyView::Shared(bytes),
+            JobBody::Spilled(at) => BodyView::Spilled(*at),
+        }
+    }
+}
+
+impl<'a> BodyView<'a> {
+    #[inline(always)]
+    pub(crate) fn len(self) -> usize {
+        match self {
+            BodyView::Small(bytes) => bytes.len(),
+            BodyView::Shared(bytes) => bytes.len(),
+            BodyView::Spilled(at) => at.len as usize,
         }
     }
 
     /// The bytes, or where they are.
-    #[inline]
-    pub(crate) fn bytes(&self) -> Result<&[u8], SpilledBody> {
+    #[inline(always)]
+    pub(crate) fn bytes(self) -> Result<&'a [u8], SpilledBody> {
         match self {
-            JobBody::Small(bytes) => Ok(bytes),
-            JobBody::Shared(bytes) => Ok(bytes),
-            JobBody::Spilled(at) => Err(*at),
+            BodyView::Small(bytes) => Ok(bytes),
+            BodyView::Shared(bytes) => Ok(bytes),
+            BodyView::Spilled(at) => Err(at),
         }
     }
 
-    #[inline]
-    pub(crate) fn spilled(&self) -> Option<SpilledBody> {
+    #[inline(always)]
+    pub(crate) fn spilled(self) -> Option<SpilledBody> {
         self.bytes().err()
     }
 
     /// A copy of a body that is in memory.
-    pub(crate) fn to_body(&self) -> Option<Body> {
+    pub(crate) fn to_body(self) -> Option<Body> {
         match self {
-            JobBody::Small(bytes) => Some(Body::Small(Box::from(&**bytes))),
-            JobBody::Shared(bytes) => Some(Body::Shared(Arc::clone(bytes))),
-            JobBody::Spilled(_) => None,
+            BodyView::Small(bytes) => Some(Body::Small(bytes.into())),
+            BodyView::Shared(bytes) => Some(Body::Shared(Arc::clone(bytes))),
+            BodyView::Spilled(_) => None,
         }
     }
 }
@@ -59,6 +76,10 @@ impl From<Body> for JobBody {
     #[inline]
     fn from(body: Body) -> JobBody {
         match body {
+            // Only a caller of the library can make such a body.
+            Body::Small(bytes) if bytes.len() > usize::from(u16::MAX) => {
+                JobBody::Shared(Arc::new(bytes.into()))
+            }
             Body::Small(bytes) => JobBody::Small(SlimmerBox::from_box(bytes)),
             Body::Shared(bytes) => JobBody::Shared(bytes),
         }
@@ -72,18 +93,24 @@ impl From<BodyArg<'_>> for JobBody {
     }
 }
 
+impl From<BodyView<'_>> for JobBody {
+    fn from(body: BodyView<'_>) -> JobBody {
+        match body {
+            BodyView::Small(bytes) => Body::Small(bytes.into()).into(),
+            BodyView::Shared(bytes) => JobBody::Shared(Arc::clone(bytes)),
+            BodyView::Spilled(at) => JobBody::Spilled(at),
+        }
+    }
+}
+
 impl Clone for JobBody {
     fn clone(&self) -> JobBody {
-        match self {
-            JobBody::Small(bytes) => JobBody::Small(SlimmerBox::from_box(Box::from(&**bytes))),
-            JobBody::Shared(bytes) => JobBody::Shared(Arc::clone(bytes)),
-            JobBody::Spilled(at) => JobBody::Spilled(*at),
-        }
+        self.view().into()
     }
 }
 
 impl std::fmt::Debug for JobBody {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.bytes().fmt(f)
+        self.view().bytes().fmt(f)
     }
 }

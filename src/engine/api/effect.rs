@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::body::JobBody;
+use super::body::BodyView;
 use super::input::{ClientId, LinkId, PeerLinkId};
 use super::reply::Reply;
 use crate::aof::NewSegment;
@@ -442,7 +442,7 @@ impl Effects {
         &mut self,
         id: JobId,
         queue: &[u8],
-        body: &JobBody,
+        body: BodyView<'_>,
         (nacks, additional_deliveries): (u16, u16),
         extras: &Extras<'_>,
     ) {
@@ -458,7 +458,7 @@ impl Effects {
         &mut self,
         fields: ImageFields,
         queue: &[u8],
-        body: &JobBody,
+        body: BodyView<'_>,
         nodes: impl Iterator<Item = NodeId>,
         extras: &Extras<'static>,
     ) -> Image {
@@ -474,7 +474,7 @@ impl Effects {
     /// Adds jobs that are sent together with another one.
     pub(crate) fn add_siblings<'a>(
         &mut self,
-        jobs: impl Iterator<Item = (JobId, Ctime, &'a JobBody)>,
+        jobs: impl Iterator<Item = (JobId, Ctime, BodyView<'a>)>,
     ) -> Siblings {
         let first = self.siblings.len() as u32;
         for (id, ctime, body) in jobs {
@@ -494,11 +494,12 @@ impl Effects {
         Images { first: mark, len: self.images.len() as u32 - mark }
     }
 
-    fn add_body(&mut self, id: &JobId, body: &JobBody) -> RowBody {
+    #[inline]
+    fn add_body(&mut self, id: &JobId, body: BodyView<'_>) -> RowBody {
         match body {
-            JobBody::Small(bytes) => RowBody::Inline(self.add_bytes(bytes)),
-            JobBody::Shared(bytes) => RowBody::Shared(Arc::clone(bytes)),
-            JobBody::Spilled(at) => RowBody::Spilled(self.add_read(id, *at)),
+            BodyView::Small(bytes) => RowBody::Inline(self.add_bytes(bytes)),
+            BodyView::Shared(bytes) => RowBody::Shared(Arc::clone(bytes)),
+            BodyView::Spilled(at) => RowBody::Spilled(self.add_read(id, at)),
         }
     }
 

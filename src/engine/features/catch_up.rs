@@ -67,7 +67,7 @@ fn send_ends(store: &mut Store, node: NodeIndex, pass: &mut JobScan, out: &mut E
     let is_missed = |job: &Job| {
         job.phase == Phase::Ended
             && (job.is_dummy() || job.holders().contains(node))
-            && !job.replicas.acknowledged().contains(node)
+            && !job.replicas().acknowledged().contains(node)
     };
     let missed = pass.next(&store.jobs, store.scan_slots.take(), ENDS_AT_ONCE, is_missed);
     missed.iter().for_each(|index| collect::ask(store, *index, NodeSet::only(node), out));

@@ -91,7 +91,7 @@ impl JobCommands {
             let is_mine = job.is_owned()
                 || !has_owner
                     && store
-                        .is_first_of(job.replicas.confirmed().intersection(store.nodes.responsive()), *id);
+                        .is_first_of(job.replicas().confirmed().intersection(store.nodes.responsive()), *id);
             if is_mine && job.phase != Phase::Replicating && is_prepared(store, id) {
                 self.submit(cx, *id, Caller::Nobody, Act::Enqueue);
             }

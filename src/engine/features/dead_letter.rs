@@ -149,8 +149,8 @@ pub(super) fn dead_letter_expired(
     if is_responsible || !is_expected && !has_failed {
         let letter = admit_letter(store, replicator, index, Death::Expired);
         replicator.create(store, letter, Then::Nothing, out);
-    } else if store.rt.now.since(job.expires_at) < RECENT_EXPIRY {
-        let confirmed = job.replicas.confirmed();
+    } else if store.rt.now.since(job.expires_at()) < RECENT_EXPIRY {
+        let confirmed = job.replicas().confirmed();
         let letter = admit_letter(store, replicator, index, Death::Expired);
         let letter = store.make(letter);
         let holders = confirmed.intersection(store.jobs[letter].holders());
@@ -166,7 +166,7 @@ pub(super) fn dead_letter_expired(
 pub(super) fn is_waiting_letter(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     store.jobs.extras_at(index).get(STAYS) == Some(FOR_NOW)
-        && job.nacks == 0
+        && job.nacks() == 0
         && !job.flags.contains(JobFlags::DELIVERED)
 }
 
@@ -179,7 +179,7 @@ pub(super) fn fan_out_waiting_letter(
     out: &mut Effects,
 ) -> bool {
     let job = &store.jobs[index];
-    let (waited, left) = (store.rt.now.since(job.ctime.millis()), job.expires_at.since(store.rt.now));
+    let (waited, left) = (store.rt.now.since(job.ctime.millis()), job.expires_at().since(store.rt.now));
     if store.jobs.extras(job).get(STAYS) != Some(FOR_NOW) {
         return false;
     }
@@ -219,7 +219,7 @@ fn can_die(store: &Store, job: &Job) -> bool {
 fn retry_for_workers(store: &Store, job: &Job) -> Span32 {
     let targets = Pairs::new(store.jobs.extras(job).get(TARGETS).unwrap_or_default());
     let retries = targets.filter_map(|(_, retry)| Span32::parse(&[retry]).ok());
-    retries.max_by_key(|retry| retry.millis()).unwrap_or(job.retry)
+    retries.max_by_key(|retry| retry.millis()).unwrap_or(job.retry())
 }
 
 fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why: Death) -> Draft {
@@ -250,7 +250,7 @@ fn admit_letter(store: &mut Store, replicator: &Replicator, index: JobIndex, why
     if is_bound_in_topic || store.jobs.extras(job).get(STAYS).is_some() {
         extras.set(STAYED, b"");
     }
-    let ttl = job.expires_at.since(job.ctime.millis() + store.first_delay(index));
+    let ttl = job.expires_at().since(job.ctime.millis() + store.first_delay(index));
     // The time of creation is by another node's clock.
     if ttl.0 > policy.ttl.millis().0 + policy.ttl.millis().0 / 100 {
         extras.set(FIRST_TTL, &ttl.0.to_le_bytes());

@@ -314,7 +314,7 @@ impl JobCommands {
             true => {
                 job.is_in_flight()
                     || store.is_first_of(
-                        job.replicas.confirmed().intersection(asked_with(store, sender, command)),
+                        job.replicas().confirmed().intersection(asked_with(store, sender, command)),
                         id,
                     )
             }

@@ -112,7 +112,7 @@ pub(crate) fn check_on_prepared(
     let Some(first) = store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
     let (question, next_at) = last_due(job.ctime.millis(), first, store.rt.now);
     // Nobody could answer the questions that were due while this node was down, or that its clock has skipped.
-    let asked = u32::from(job.additional_deliveries);
+    let asked = u32::from(job.additional_deliveries());
     // A timer that a former owner set can fire early by this node's clock, when the question before is still the last one due.
     let question =
         question.filter(|question| question.number >= asked || next_at > store.rt.now + Millis(1000));
@@ -127,8 +127,8 @@ pub(crate) fn check_on_prepared(
     store.set_due(index, Due::In(next_at.since(store.rt.now)));
     store.mark_changed(index, Change::Standing);
     if let Some(question) = question {
-        let job = &mut store.jobs[index];
-        job.additional_deliveries = job.additional_deliveries.saturating_add(1);
+        let mut job = store.jobs.edit(index);
+        job.count(0, 1);
         store.announce(index, Counts::NONE);
         add_status_check(store, replicator, index, question, out);
     }

@@ -47,7 +47,7 @@ impl FeatureSet {
 pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
     let Some(index) = store.jobs.find(id) else { return Reply::NoJob };
     let job = &store.jobs[index];
-    let (left, phase, is_owned) = (job.requeue_at.since(store.rt.now), job.phase, job.is_owned());
+    let (left, phase, is_owned) = (job.requeue_at().since(store.rt.now), job.phase, job.is_owned());
     Reply::Int(match phase {
         Phase::Leased | Phase::HandingOff => RUNNING,
         Phase::Queued if is_owned => {
@@ -70,7 +70,7 @@ pub(super) fn resume(store: &mut Store, id: &JobId) -> Reply {
 
 /// Gives a job that `suspend` has postponed its own due time back.
 pub(super) fn reschedule(store: &mut Store, id: &JobId, left: Millis) -> Reply {
-    let is_postponed = |index: &JobIndex| store.jobs[*index].requeue_at <= store.rt.now + SUSPENSION;
+    let is_postponed = |index: &JobIndex| store.jobs[*index].requeue_at() <= store.rt.now + SUSPENSION;
     let index = store.jobs.find(id).filter(is_postponed);
     Reply::Int(index.is_some_and(|index| set_timer(store, index, left)).into())
 }

@@ -80,7 +80,7 @@ fn postpone(
     if store.cancelled.contains(&{ store.jobs[index].id }, store.rt.now) {
         return replicator.end_known(store, index, EndReason::Cancelled, out);
     }
-    if store.rt.now + delay >= store.jobs[index].expires_at
+    if store.rt.now + delay >= store.jobs[index].expires_at()
         && dead_letter::dead_letter(store, replicator, index, Death::OutOfTime, out)
     {
         return true;
@@ -154,7 +154,7 @@ fn try_again_later(
     // Without any of these the job has RC1's rules, by which it expires.
     let is_configured = rules.max_deliveries > 0 || rules.backoff != Backoff::Default || wish.is_some();
     if is_configured
-        && store.rt.now + delay >= store.jobs[index].expires_at
+        && store.rt.now + delay >= store.jobs[index].expires_at()
         && dead_letter::dead_letter(store, replicator, index, Death::OutOfTime, out)
     {
         return true;
@@ -189,8 +189,8 @@ fn backoff_after(
 ) -> Millis {
     let job = &store.jobs[index];
     match backoff {
-        Backoff::Default if cause != Cause::Nack || job.nacks == 0 => Millis(0),
-        Backoff::Default => ExpBackoff::new(Millis(1000), job.retry.millis()).delay(job.nacks - 1),
+        Backoff::Default if cause != Cause::Nack || job.nacks() == 0 => Millis(0),
+        Backoff::Default => ExpBackoff::new(Millis(1000), job.retry().millis()).delay(job.nacks() - 1),
         Backoff::From { first, longest } => {
             let pause = ExpBackoff::new(first.millis(), longest.millis()).delay(failures - 1).0;
             // Jobs that failed together must not come back together: up to a tenth more or less.

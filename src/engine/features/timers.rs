@@ -71,7 +71,7 @@ impl Resumption {
 /// Does what a job's time asks for.
 pub(crate) fn on_timer(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     let job = &store.jobs[index];
-    if job.expires_at <= store.rt.now {
+    if job.expires_at() <= store.rt.now {
         return expire(store, replicator, index, out);
     }
     match job.state() {
@@ -118,7 +118,7 @@ pub(crate) fn expire(store: &mut Store, replicator: &mut Replicator, index: JobI
 fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     let now = store.rt.now;
     let job = &mut store.jobs[index];
-    if job.requeue_at > now {
+    if job.requeue_at() > now {
         if job.set_todo(Todo::Announce, false) {
             ownership::report(store, store.jobs[index].holders(), index);
         }
@@ -144,7 +144,7 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
         }
         // DEQUEUE has taken it out, so the end of the pause does not put it back.
         Phase::Standby if is_paused => {
-            return store.set_due(index, Due::Dequeued(Some(store.jobs[index].retry.millis())));
+            return store.set_due(index, Due::Dequeued(Some(store.jobs[index].retry().millis())));
         }
         Phase::Standby | Phase::Delayed | Phase::Leased | Phase::Prepared | Phase::AwaitingFanOut => {
             Cause::Timer

@@ -50,7 +50,7 @@ pub(crate) fn working(
         }
         _ => {}
     }
-    let seconds = lease.unwrap_or(job.retry.millis()).secs_ceil() as i64;
+    let seconds = lease.unwrap_or(job.retry().millis()).secs_ceil() as i64;
     // No worker can have a prepared job, and legacy holders would take WORKING for its commit.
     if job.phase != Phase::Replicating && job.is_owned() && !store.stands_apart(index) {
         if job.phase != Phase::Leased && store.failures(index) > 0 {
@@ -75,8 +75,8 @@ fn is_half_over(job: &Job, delay: Millis, me: NodeId, now: UnixMillis) -> bool {
     const LONGEST: u16 = u16::MAX - 1;
     let life = match job.id.ttl_minutes() & !1 {
         minutes @ 2..LONGEST if !job.id.is_from(&me) => Millis::from_secs(u64::from(minutes) * 60),
-        _ => job.expires_at.since(job.ctime.millis()),
+        _ => job.expires_at().since(job.ctime.millis()),
     };
     let life = life.0.saturating_sub(delay.0);
-    life.saturating_sub(job.expires_at.since(now).0) > life / 2
+    life.saturating_sub(job.expires_at().since(now).0) > life / 2
 }

@@ -102,7 +102,7 @@ impl Replicator {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         batch_parts::mark(store, &batch.jobs);
         for index in batch.jobs.clone() {
-            if store.jobs[index].requeue_at.is_never() {
+            if store.jobs[index].requeue_at().is_never() {
                 store.set_due(index, Due::Attempt(store.rt.now));
             }
         }
@@ -127,7 +127,8 @@ impl Replicator {
         let Some(batch) = self.batches.by_number.get(&number) else { return };
         let is_late = batch.waiting.deadline <= store.rt.now;
         let is_ready = |index: &JobIndex| {
-            let is_enough = is_late && store.jobs[*index].replicas.confirmed().len() >= batch.waiting.fewest;
+            let is_enough =
+                is_late && store.jobs[*index].replicas().confirmed().len() >= batch.waiting.fewest;
             (is_enough || self.has_copies(store, *index)) && !store.lacks_place(*index)
         };
         let ready =
@@ -278,7 +279,7 @@ impl Replicator {
 fn send_together(store: &mut Store, jobs: &[JobIndex], out: &mut Effects) {
     let (first, others) = jobs.split_first().expect("a batch has a job");
     let job = &store.jobs[*first];
-    let wanted = u32::from(job.replicate).saturating_sub(job.holders().len());
+    let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
     let candidates = placement::candidates(store, Replication::Sync);
     let chosen = match placement::needs_able_holders(store, *first) {
         true => placement::choose_holders(store, *first, candidates, wanted),
@@ -294,7 +295,7 @@ fn send_together(store: &mut Store, jobs: &[JobIndex], out: &mut Effects) {
     let image = store.image_of(*first, copy::delay_for_copies(store, *first), false, out);
     let siblings = out.add_siblings(others.iter().map(|index| {
         let job = &store.jobs[*index];
-        (job.id, job.ctime, &job.body)
+        (job.id, job.ctime, job.body())
     }));
     for node in receivers.iter() {
         store.nodes.send(node, Outgoing::ReplJobs { image, siblings }, out);

@@ -189,7 +189,7 @@ impl Replicator {
                     && job.phase != Phase::Ended
                     && job.term() == 0
                     && !job.flags.contains(JobFlags::DELIVERED)
-                    && (job.phase == Phase::Prepared || (job.nacks, job.additional_deliveries) == (0, 0))
+                    && (job.phase == Phase::Prepared || (job.nacks(), job.additional_deliveries()) == (0, 0))
             })
         };
         let jobs: Option<Vec<JobIndex>> = std::iter::once(&first).chain(others).map(untouched).collect();

@@ -81,7 +81,7 @@ impl Replicator {
     /// until they have confirmed, and for good if nobody takes it: its producer has the ID already.
     pub(super) fn place_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let possible = if store.nodes.is_leaving() { store.nodes.members().len().max(1) } else { u32::MAX };
-        let (deadline, fewest) = (store.rt.now + PLACING, possible.min(store.jobs[index].replicate.into()));
+        let (deadline, fewest) = (store.rt.now + PLACING, possible.min(store.jobs[index].replicate().into()));
         let waiting =
             Waiting { then: Then::Nothing, deadline, fewest, settles_at: deadline, reserves_room: true };
         self.begin_copying(store, index, waiting, out);
@@ -103,7 +103,7 @@ impl Replicator {
             return self.wait_for_place(store, index, waiting);
         }
         let job = &store.jobs[index];
-        let wanted = u32::from(job.replicate).saturating_sub(job.holders().len());
+        let wanted = u32::from(job.replicate()).saturating_sub(job.holders().len());
         // The holders of the job from which this one follows are the first to be asked.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
         if resend == Resend::No && !placement::needs_able_holders(store, index) {
@@ -131,12 +131,12 @@ impl Replicator {
     /// is enough for the producer.
     pub(super) fn has_copies(&self, store: &Store, index: JobIndex) -> bool {
         let job = &store.jobs[index];
-        let copies = job.replicas.confirmed().len();
-        if copies >= u32::from(job.replicate) {
+        let copies = job.replicas().confirmed().len();
+        if copies >= u32::from(job.replicate()) {
             return true;
         }
         let silent =
-            placement::candidates(store, replication_of(store, index)).without(job.replicas.confirmed());
+            placement::candidates(store, replication_of(store, index)).without(job.replicas().confirmed());
         // In the usual way others are about to confirm, and the producer's wishes need not be looked up.
         if !silent.is_empty() && job.flags.tries() <= 1 {
             return false;
@@ -145,7 +145,7 @@ impl Replicator {
         // A node that keeps no copy of a successor cannot make up for it later, so it waits for nodes that restart.
         let is_last_chance = waiting.settles_at.is_never() && !job.holders().contains(NodeIndex::MYSELF);
         let silent =
-            if is_last_chance { store.nodes.reachable().without(job.replicas.confirmed()) } else { silent };
+            if is_last_chance { store.nodes.reachable().without(job.replicas().confirmed()) } else { silent };
         copies >= waiting.fewest && (silent.is_empty() || waiting.settles_at <= store.rt.now)
     }
 
@@ -160,14 +160,15 @@ impl Replicator {
 
     /// Copies for a job whose producer does not wait.
     pub(super) fn copy_in_background(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        let wanted = u32::from(store.jobs[index].replicate).saturating_sub(store.jobs[index].holders().len());
+        let wanted =
+            u32::from(store.jobs[index].replicate()).saturating_sub(store.jobs[index].holders().len());
         send_copies(store, index, wanted, Resend::No, out);
         self.verify_copies_later(store, index);
     }
 
     /// The time of a job whose client waits has come: more nodes, or the end.
     pub(crate) fn go_on_copying(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
-        if store.jobs[index].requeue_at > store.rt.now {
+        if store.jobs[index].requeue_at() > store.rt.now {
             return;
         }
         let waiting = self.pending.of(index);
@@ -180,7 +181,7 @@ impl Replicator {
         keep_after_all(store, index, waiting);
         let is_late = waiting.deadline <= store.rt.now;
         let is_enough =
-            waiting.then == Then::Nothing || store.jobs[index].replicas.confirmed().len() >= waiting.fewest;
+            waiting.then == Then::Nothing || store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
         if is_late && is_enough || self.has_copies(store, index) {
             return self.replicated(store, index, out);
         }
@@ -192,7 +193,7 @@ impl Replicator {
             return self.give_up(store, index, Refusal::NotReplicated, out);
         }
         let missing =
-            u32::from(store.jobs[index].replicate).saturating_sub(store.jobs[index].holders().len());
+            u32::from(store.jobs[index].replicate()).saturating_sub(store.jobs[index].holders().len());
         self.note_silence(store, index);
         send_copies(store, index, missing.max(1), Resend::Unconfirmed, out);
         plan_next_try(store, index, waiting);
@@ -340,7 +341,7 @@ fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, 
     };
     store.add_holders(index, chosen);
     let job = &store.jobs[index];
-    let silent = job.holders().without(job.replicas.confirmed());
+    let silent = job.holders().without(job.replicas().confirmed());
     let receivers = match (chosen.is_empty(), resend) {
         (false, _) => job.holders(),
         (true, Resend::Unconfirmed | Resend::ToExtended) => silent,
@@ -348,7 +349,7 @@ fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, 
     };
     // A job that waits for its first copies has nothing to lose yet.
     let late_holder = !chosen.is_empty() && resend != Resend::No && job.phase != Phase::Replicating;
-    let (confirmed, delay) = (job.replicas.confirmed(), delay_for_copies(store, index));
+    let (confirmed, delay) = (job.replicas().confirmed(), delay_for_copies(store, index));
     if late_holder {
         store.hold_replies(Hold::Policy);
     }
@@ -395,18 +396,18 @@ pub(super) fn replication_of(store: &Store, index: JobIndex) -> Replication {
 pub(super) fn delay_for_copies(store: &Store, index: JobIndex) -> Span32 {
     let job = &store.jobs[index];
     if job.phase == Phase::Replicating {
-        return job.delay;
+        return job.delay();
     }
     // A parked job that is new has no time yet.
     if job.phase == Phase::Ended
         || job.stage() == Stage::Waiting
-        || job.requeue_at.is_never() && job.phase.is_parked()
+        || job.requeue_at().is_never() && job.phase.is_parked()
     {
         return Span32::ZERO;
     }
     let is_first = matches!(job.stage(), Stage::Delayed | Stage::Prepared);
     let beyond = if is_first { Millis(0) } else { job.patience() };
-    Span32::new(Millis(job.requeue_at.since(store.rt.now).0.saturating_sub(beyond.0)))
+    Span32::new(Millis(job.requeue_at().since(store.rt.now).0.saturating_sub(beyond.0)))
 }
 
 pub(super) fn plan_next_try(store: &mut Store, index: JobIndex, waiting: Waiting) {
@@ -431,7 +432,7 @@ fn keep_after_all(store: &mut Store, index: JobIndex, waiting: Waiting) {
     if !may_wait_for_ever || job.holders().contains(NodeIndex::MYSELF) {
         return;
     }
-    if store.nodes.reachable().is_empty() || !create::keeps_no_copies(store, u16::from(job.replicate)) {
+    if store.nodes.reachable().is_empty() || !create::keeps_no_copies(store, u16::from(job.replicate())) {
         store.confirm_replicas(index, NodeSet::only(NodeIndex::MYSELF));
     }
 }

@@ -28,7 +28,7 @@ impl Replicator {
 
     /// Drops a job if its body is still at this place. It is not acknowledged and leaves no tombstone, since it is not over.
     fn drop_corrupt(&mut self, store: &mut Store, id: JobId, at: SpilledBody, out: &mut Effects) -> bool {
-        let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body.spilled() == Some(at));
+        let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body().spilled() == Some(at));
         let Some(index) = index.filter(|index| store.jobs[*index].phase != Phase::Ended) else {
             return false;
         };

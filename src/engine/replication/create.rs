@@ -97,7 +97,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let waiting = self.pending.of(index);
-        let is_enough = store.jobs[index].replicas.confirmed().len() >= waiting.fewest;
+        let is_enough = store.jobs[index].replicas().confirmed().len() >= waiting.fewest;
         match waiting.then {
             Then::Reply(_) | Then::HasKey(_) | Then::Batch(_) if !is_done && !is_enough => {
                 self.pending.insert(index, &store.jobs[index], Waiting { then: Then::Nothing, ..waiting });

@@ -170,7 +170,7 @@ impl Replicator {
         let slots = store.scan_slots.take();
         self.drain.scan.visit(&store.jobs, slots, |index, job| {
             found.push(index);
-            found_bytes += job.body.len();
+            found_bytes += job.body().len();
             found.len() < jobs && found_bytes < bytes
         });
 
@@ -181,7 +181,7 @@ impl Replicator {
 
     fn drain_job(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let job = &store.jobs[index];
-        let able = job.replicas.confirmed().intersection(takers(store)).intersection(store.nodes.current());
+        let able = job.replicas().confirmed().intersection(takers(store)).intersection(store.nodes.current());
         if job.phase == Phase::Queued && !job.is_at_most_once() && !able.is_empty() {
             transfer::hand_to_any(store, index, out);
         }
@@ -234,7 +234,7 @@ impl Replicator {
     fn copy_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let possible = possible_holders(store, index);
         let stays = copies_needed(store, index) > possible.len();
-        if possible.is_empty() || stays && store.jobs[index].replicas.confirmed().contains_all(possible) {
+        if possible.is_empty() || stays && store.jobs[index].replicas().confirmed().contains_all(possible) {
             return;
         }
         let takers = takers(store);
@@ -247,7 +247,7 @@ impl Replicator {
 
     fn note_under_way(&mut self, store: &mut Store, index: JobIndex) {
         let job = &store.jobs[index];
-        let under_way = UnderWay { job: job.id, bytes: job.body.len(), since: store.rt.now };
+        let under_way = UnderWay { job: job.id, bytes: job.body().len(), since: store.rt.now };
         self.drain.under_way.push_back(under_way);
     }
 
@@ -344,7 +344,7 @@ fn possible_holders(store: &Store, index: JobIndex) -> NodeSet {
 /// How many copies there must be elsewhere before this node removes its own.
 fn copies_needed(store: &Store, index: JobIndex) -> u32 {
     let job = &store.jobs[index];
-    let wanted = u32::from(job.replicate).max(1);
+    let wanted = u32::from(job.replicate()).max(1);
     if !job.holders().intersection(store.nodes.those_of_rc1()).is_empty() {
         return wanted;
     }
@@ -354,7 +354,7 @@ fn copies_needed(store: &Store, index: JobIndex) -> u32 {
 }
 
 fn copies_elsewhere(store: &Store, index: JobIndex) -> u32 {
-    store.jobs[index].replicas.confirmed().intersection(takers(store)).len()
+    store.jobs[index].replicas().confirmed().intersection(takers(store)).len()
 }
 
 fn has_copies_elsewhere(store: &Store, index: JobIndex) -> bool {

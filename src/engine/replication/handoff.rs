@@ -108,12 +108,12 @@ pub(super) fn send_successor_ahead(
         found.0 = true;
         // A legacy node does not say that it lacks the successor.
         let is_unchecked = !nodes.intersection(store.nodes.legacy()).is_empty();
-        if is_repeated || is_unchecked || !store.jobs[next].replicas.confirmed().contains_all(nodes) {
+        if is_repeated || is_unchecked || !store.jobs[next].replicas().confirmed().contains_all(nodes) {
             store.doubt(next, nodes);
             // This node may have heard of some holders of the job only after it made the successor.
             store.add_holders(next, nodes);
             let missing =
-                u32::from(store.jobs[next].replicate).saturating_sub(store.jobs[next].holders().len());
+                u32::from(store.jobs[next].replicate()).saturating_sub(store.jobs[next].holders().len());
             unreadable::note_source(store, next, id);
             copy::copy_to_more(store, next, missing, out);
             found.1 = nodes.without(store.takers_of(next));

@@ -19,7 +19,7 @@ impl Replicator {
         if !store.can_poll()
             || self.offers_paused_until > now
             || job.is_at_most_once()
-            || !job.delay.is_zero()
+            || !job.delay().is_zero()
             || !job.holders().contains(NodeIndex::MYSELF)
         {
             return;

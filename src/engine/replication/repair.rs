@@ -71,7 +71,8 @@ impl Repairs {
 
     fn note_sent(&mut self, store: &Store, index: JobIndex) {
         let job = &store.jobs[index];
-        let len = job.body.len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len();
+        let len =
+            job.body().len() + store.jobs.extras(job).bytes().len() + store.queues.name(job.queue).len();
         if len >= LARGE_BODY {
             let bytes = len as u64 * u64::from(job.holders().len().saturating_sub(1));
             self.unconfirmed.push(Sent { id: job.id, bytes, at: store.rt.now });
@@ -91,12 +92,12 @@ fn missing(store: &Store, job: &Job) -> Option<u32> {
     if matches!(job.phase, Phase::Ended | Phase::Replicating) || job.is_at_most_once() {
         return None;
     }
-    let live = job.replicas.confirmed().intersection(store.nodes.alive());
-    let missing = u32::from(job.replicate).checked_sub(live.len()).filter(|missing| *missing > 0)?;
+    let live = job.replicas().confirmed().intersection(store.nodes.alive());
+    let missing = u32::from(job.replicate()).checked_sub(live.len()).filter(|missing| *missing > 0)?;
     // Legacy nodes leave it to the holder that wins the comparison.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && store.is_first_of(live, job.id);
     let is_possible =
-        !live.contains_all(store.nodes.reachable()) && job.expires_at.since(store.rt.now) > WORTH_COPYING;
+        !live.contains_all(store.nodes.reachable()) && job.expires_at().since(store.rt.now) > WORTH_COPYING;
     (is_responsible && is_possible).then_some(missing)
 }
 
@@ -164,7 +165,7 @@ impl Replicator {
             return false;
         }
         // The holders without a replica are asked first, so that a job gains no more holders than it needs.
-        let lacking = job.holders().without(job.replicas.confirmed()).intersection(store.nodes.reachable());
+        let lacking = job.holders().without(job.replicas().confirmed()).intersection(store.nodes.reachable());
         let others = if tries == 0 { missing.saturating_sub(lacking.len()) } else { missing };
         store.jobs[index].flags.set_tries(tries + 1);
         copy::copy_to_more(store, index, others, out);

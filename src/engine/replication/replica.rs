@@ -96,7 +96,7 @@ impl Replicator {
         others: NodeSet,
     ) -> JobIndex {
         let report = report_in(store, &image);
-        let index = store.take_copy_of(image, name, others);
+        let index = store.take_copy_of(image, name, others, sender);
         let is_current = report.is_some() || store.nodes.current().contains(sender);
         store.begin_as_replica(index, Some(sender), is_current);
         match report {
@@ -188,7 +188,7 @@ impl Replicator {
                 if job.phase == Phase::Ended {
                     return collect::tell_of_end(store, sender, index, out);
                 }
-                if image.nacks < job.nacks && job.is_held() {
+                if image.nacks < job.nacks() && job.is_held() {
                     // A late NACK has asked for a pause while this message waited for the sender's disk.
                     return;
                 }

@@ -67,7 +67,7 @@ impl BodyRequests {
 impl Replicator {
     /// Asks the other holders for a job's body, if it is still at this place.
     pub(crate) fn request_body(&mut self, store: &mut Store, id: JobId, at: SpilledBody, out: &mut Effects) {
-        let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body.spilled() == Some(at));
+        let index = store.jobs.find(&id).filter(|index| store.jobs[*index].body().spilled() == Some(at));
         let Some(index) = index else { return };
         // The other holders may not have a dead letter or a moved job yet, but its source, which has the same body.
         let source = match store.jobs[index].phase {
@@ -100,7 +100,7 @@ fn replace_body(store: &mut Store, image: &JobImage<'_>) {
     let successors = [Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(&image.id, why));
     for id in successors.into_iter().chain([image.id]) {
         if let Some(index) = store.jobs.find(&id)
-            && store.jobs[index].body.len() == image.body.len()
+            && store.jobs[index].body().len() == image.body.len()
             && store.memory_level() < MemoryLevel::Critical
         {
             store.replace_spilled_body(index, image.body.clone().into());
@@ -111,7 +111,7 @@ fn replace_body(store: &mut Store, image: &JobImage<'_>) {
 /// The successor of an ended job is about to be sent to holders that may have only that job.
 pub(super) fn note_source(store: &mut Store, successor: JobIndex, source: JobId) {
     let (job, sources) = (&store.jobs[successor], &mut store.spiller.sources);
-    if job.body.spilled().is_some() {
+    if job.body().spilled().is_some() {
         if sources.len() >= MOST_REQUESTS {
             sources.pop_first();
         }

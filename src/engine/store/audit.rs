@@ -56,8 +56,8 @@ impl Store {
         let job = &self.jobs[index];
         let must_wake = next_awake(job);
         // What should have been done already is done at once.
-        if job.awake_at > must_wake.max(self.rt.now) {
-            return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at));
+        if job.awake_at() > must_wake.max(self.rt.now) {
+            return Err(format!("job {} wakes at {:?}, not by {must_wake:?}", job.id, job.awake_at()));
         }
         if let Some(node) = job.named_nodes().iter().find(|node| !self.nodes.has_row(*node)) {
             return Err(format!("job {} names {node:?}, whose row is free", job.id));

@@ -2,6 +2,7 @@
 
 use super::Store;
 use super::job::Job;
+use super::job_fields::NewJob;
 use super::lifecycle::due::time_to_requeue;
 use super::outcomes::Outcome;
 use super::queue::Queue;
@@ -37,25 +38,25 @@ impl Store {
     pub(crate) fn job_details(&self, job: &Job) -> JobDetails {
         let queue = self.queue_name_of(job);
         let next_requeue = time_to_requeue(job, self.rt.now);
-        let life = job.expires_at.since(self.rt.now);
+        let life = job.expires_at().since(self.rt.now);
         // RC1 forgets who keeps a copy once there are enough.
         let collects = matches!(job.state(), JobState::WaitReplication | JobState::Acked);
-        let confirmed = if collects { job.replicas.confirmed() } else { NodeSet::EMPTY };
+        let confirmed = if collects { job.replicas().confirmed() } else { NodeSet::EMPTY };
         JobDetails {
             id: job.id,
             state: job.state(),
-            replicate: u16::from(job.replicate),
+            replicate: u16::from(job.replicate()),
             ttl: life,
             ctime: job.ctime,
-            delay: job.delay.millis(),
-            retry: job.retry.millis(),
-            nacks: job.nacks,
-            additional_deliveries: job.additional_deliveries,
+            delay: job.delay().millis(),
+            retry: job.retry().millis(),
+            nacks: job.nacks(),
+            additional_deliveries: job.additional_deliveries(),
             nodes_delivered: self.node_ids(job.holders()),
             nodes_confirmed: self.node_ids(confirmed),
             next_requeue,
             next_awake: Some(next_requeue.map_or(life, |requeue| requeue.min(life))),
-            body: queue.and_then(|_| job.body.to_body()),
+            body: queue.and_then(|_| job.body().to_body()),
             extras: self.jobs.extras(job).without(HISTORY).to_static(),
             in_flight: job.is_in_flight(),
             queue: queue.map(Into::into),
@@ -69,7 +70,7 @@ impl Store {
 
     /// A job that is over, as SHOW tells it.
     pub(crate) fn outcome_details(&self, id: JobId, outcome: &Outcome) -> JobDetails {
-        let job = Job::new(id, Ctime::default(), QueueId::NONE, JobBody::copied(b""));
+        let job = NewJob::plain(id, Ctime::default(), QueueId::NONE, JobBody::copied(b"")).alone();
         JobDetails {
             state: JobState::Acked,
             ttl: outcome.until.since(self.rt.now),
@@ -92,7 +93,7 @@ impl Store {
 
     /// The delay as the producer gave it. A replica that was made later has only the rest in its own field.
     pub(crate) fn first_delay(&self, index: JobIndex) -> Millis {
-        self.jobs.extras_at(index).number(FIRST_DELAY).map_or(self.jobs[index].delay.millis(), Millis)
+        self.jobs.extras_at(index).number(FIRST_DELAY).map_or(self.jobs[index].delay().millis(), Millis)
     }
 }
 

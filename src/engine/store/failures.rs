@@ -32,7 +32,7 @@ impl Store {
         let job = &self.jobs[index];
         let extras = self.jobs.extras(job);
         let timeouts = extras.number(TIMEOUTS).unwrap_or(0);
-        let reports = timeouts.saturating_add(u64::from(job.nacks) + u64::from(is_failing));
+        let reports = timeouts.saturating_add(u64::from(job.nacks()) + u64::from(is_failing));
         u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
     }
 
@@ -96,7 +96,7 @@ impl Store {
 
     /// A text for which there is no room is dropped.
     fn record_failure(&mut self, index: JobIndex, tag: Tag, value: &[u8]) {
-        let unlogged = self.jobs[index].body.bytes().map_or(0, <[u8]>::len);
+        let unlogged = self.jobs[index].body().bytes().map_or(0, <[u8]>::len);
         let (change, unlogged) =
             if unlogged >= LARGE_BODY { (Change::Failures, unlogged) } else { (Change::New, 0) };
         // The value is in this record, and in the next base.

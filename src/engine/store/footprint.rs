@@ -68,7 +68,7 @@ impl Store {
         let targets = self.jobs.extras(job).get(TARGETS).filter(|_| job.phase != Phase::Ended);
         let copies = targets.map_or(0, |targets| Pairs::new(targets).count()) as u64;
         // Each bound queue's job is in the log, and then in a base.
-        let copy = 2 * (base + job.body.bytes().map_or(0, <[u8]>::len) as u64) + end;
+        let copy = 2 * (base + job.body().bytes().map_or(0, <[u8]>::len) as u64) + end;
         Footprint { base, to_drain: end + copies * copy }
     }
 
@@ -76,7 +76,7 @@ impl Store {
     pub(crate) fn record_len(&self, index: JobIndex) -> usize {
         let job = &self.jobs[index];
         let fixed = self.footprint_without_body(job).base as usize;
-        fixed + job.body.bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len()
+        fixed + job.body().bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len()
     }
 
     pub(crate) fn are_bodies_worth_sharing(&self) -> bool {

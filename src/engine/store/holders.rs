@@ -132,7 +132,7 @@ impl Store {
             _ => {
                 let lacking = match job.phase {
                     Phase::Ended => NodeSet::EMPTY,
-                    _ => job.holders().without(job.replicas.confirmed()),
+                    _ => job.holders().without(job.replicas().confirmed()),
                 };
                 self.acts_for_holders(job, self.nodes.alive().without(lacking))
             }

@@ -29,8 +29,8 @@ impl Store {
     /// What this node knows of a job that is not over.
     pub(crate) fn report_of(&self, index: JobIndex) -> JobReport {
         let job = &self.jobs[index];
-        let (holders, confirmed) = (job.holders(), job.replicas.confirmed().intersection(job.holders()));
-        let is_regular = holders.len() == u32::from(job.replicate) && holders == confirmed;
+        let (holders, confirmed) = (job.holders(), job.replicas().confirmed().intersection(job.holders()));
+        let is_regular = holders.len() == u32::from(job.replicate()) && holders == confirmed;
         let listed = confirmed.iter().chain(holders.without(confirmed).iter()).filter(|_| !is_regular);
         let mut extras = Extras::NONE;
         for (tag, value) in self.jobs.extras(job).iter().filter(|(tag, _)| CHANGING.contains(tag)) {
@@ -81,29 +81,29 @@ impl Store {
             id: job.id,
             state: job.state() as u8,
             flags: job.flags.to_wire() | if may_be_requeued { JobFlags::WARNS_ON_WIRE } else { 0 },
-            replicate: u16::from(job.replicate),
-            expires_at: job.expires_at,
+            replicate: u16::from(job.replicate()),
+            expires_at: job.expires_at(),
             ctime: job.ctime,
             delay,
-            retry: job.retry,
-            nacks: job.nacks,
-            additional_deliveries: job.additional_deliveries,
+            retry: job.retry(),
+            nacks: job.nacks(),
+            additional_deliveries: job.additional_deliveries(),
         };
         let nodes = job.holders().iter().map(|node| self.nodes.id(node));
         let (queue, extras) = (self.queue_name_of(job).unwrap_or_default(), self.jobs.extras(job));
         // The receiver sees only what is left of the delay, but needs all of it to tell when half of the job's life is over.
-        let is_long = job.delay.millis().0 > job.expires_at.since(job.ctime.millis()).0 / 100;
-        let with_delay = delay != job.delay && is_long && extras.get(FIRST_DELAY).is_none();
+        let is_long = job.delay().millis().0 > job.expires_at().since(job.ctime.millis()).0 / 100;
+        let with_delay = delay != job.delay() && is_long && extras.get(FIRST_DELAY).is_none();
         if !with_delay && !with_report {
-            return out.add_image(fields, queue, &job.body, nodes, extras);
+            return out.add_image(fields, queue, job.body(), nodes, extras);
         }
         let mut extras = extras.clone();
         if with_delay {
-            extras.set(FIRST_DELAY, &job.delay.millis().0.to_le_bytes());
+            extras.set(FIRST_DELAY, &job.delay().millis().0.to_le_bytes());
         }
         if with_report {
             extras.set(OWNERSHIP, &self.report_of(index).to_bytes(self.rt.now));
         }
-        out.add_image(fields, queue, &job.body, nodes, &extras)
+        out.add_image(fields, queue, job.body(), nodes, &extras)
     }
 }

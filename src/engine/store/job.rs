@@ -2,13 +2,16 @@
 //!
 //! This file knows what is in a record and what it costs. It does not know where records live
 //! (`job_table`), when they are looked at again (`timer_wheel`), nor in which order they wait (`queue`);
-//! each of those keeps one field here: its own `Links`, `awake_at` and `ticket`.
+//! each of those keeps one field here: its own `Links`, `awake_at` and `ticket`. `job_fields.rs` has the fields that
+//! are packed.
 
 use super::heap::block_bytes;
-use super::lifecycle::ownership::OwnerFields;
+use super::job_content::Content;
+use super::job_fields::Offset;
+use super::lifecycle::ownership::OwnerBits;
 use super::phase::Phase;
-use super::replica_set::ReplicaSet;
-use crate::engine::api::body::JobBody;
+use super::profile::SharedProfile;
+use crate::engine::api::body::BodyView;
 use crate::engine::api::request::states::JobState;
 use crate::engine::runtime::handles::QueueId;
 use crate::types::ownership::Stage;
@@ -22,84 +25,53 @@ pub(crate) const SHORTEST_PATIENCE: Millis = Millis(1000);
 ///
 /// The fields are laid out as written: first what index, queue and wheel look at, so that they find it in
 /// neighbouring cache lines. With a million jobs, the time of most operations is the time to fetch those.
-#[derive(Clone, Debug)]
 #[repr(C)]
 pub(crate) struct Job {
     /// The identity; the key of the job table.
     pub(crate) id: JobId,
-    /// When it was created, and the first half of its place in the queue's order.
+    /// When it was created, and the first half of its place in the queue's order. The expiry counts from it.
     pub(crate) ctime: Ctime,
-    /// When the job must next be looked at: its place in the wheel, which alone writes it. NEVER: not in it.
-    pub(crate) awake_at: UnixMillis,
     /// Neighbours in the wheel's slot. Only the wheel looks at them.
     pub(crate) links: Links,
     /// Place in the queue's lanes, which alone write it; [`Job::NO_TICKET`] when in none.
     pub(crate) ticket: u32,
     /// Where it is in its life.
     pub(crate) phase: Phase,
-    /// Copies asked for; a cluster has fewer nodes than this can count.
-    pub(crate) replicate: u8,
+    /// Who may deliver it, beside the owner and version in the profile.
+    pub(super) ownership: OwnerBits,
     /// What this node has told, and will tell, the others about it.
     pub(crate) flags: JobFlags,
-    /// When it goes (back) to its queue unless it is acknowledged first; NEVER: not by itself.
-    pub(crate) requeue_at: UnixMillis,
-    /// When it is forgotten, acknowledged or not.
-    pub(crate) expires_at: UnixMillis,
-    /// The nodes that hold it.
-    pub(crate) replicas: ReplicaSet,
-    /// The bytes that the producer gave.
-    pub(crate) body: JobBody,
-    /// Time before the first queueing, as given.
-    pub(crate) delay: Span32,
-    /// Time between queueings; zero: at most once.
-    pub(crate) retry: Span32,
+    /// The body, and [`Job::awake_at`].
+    pub(super) content: Content,
+    /// What it has alike with other jobs.
+    pub(super) profile: SharedProfile,
+    /// [`Job::requeue_at`].
+    pub(super) requeue: Offset,
     /// The queue it belongs to.
     pub(crate) queue: QueueId,
-    /// How often a worker gave it back.
-    pub(crate) nacks: u16,
-    /// How often it was queued again without a NACK, as far as this node knows.
-    pub(crate) additional_deliveries: u16,
-    /// Who may deliver it.
-    pub(super) ownership: OwnerFields,
 }
 
-// A million jobs are 128 MB of records. Whoever adds a field: will a side table do? Then fix the table in
+// A million jobs are 80 MB of records. Whoever adds a field: will the profile or a side table do? Then fix the table in
 // docs/internals/storage.md, "Job store".
-const _: () = assert!(size_of::<Job>() == 128);
-const _: () = assert!(size_of::<Option<Job>>() == 128);
+const _: () = assert!(size_of::<Job>() == 80);
+const _: () = assert!(size_of::<Option<Job>>() == 80);
+
+impl std::fmt::Debug for Job {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut job = f.debug_struct("Job");
+        job.field("id", &self.id).field("phase", &self.phase).field("profile", &self.profile);
+        job.finish_non_exhaustive()
+    }
+}
 
 impl Job {
     /// The ticket of a job that waits in no queue.
     pub(crate) const NO_TICKET: u32 = 0;
 
-    /// An active record that nobody else holds, that waits for nothing, never expires, and is in no queue.
-    pub(crate) fn new(id: JobId, ctime: Ctime, queue: QueueId, body: JobBody) -> Job {
-        Job {
-            id,
-            ctime,
-            awake_at: UnixMillis::NEVER,
-            requeue_at: UnixMillis::NEVER,
-            expires_at: UnixMillis::NEVER,
-            replicas: ReplicaSet::NONE,
-            body,
-            delay: Span32::ZERO,
-            retry: Span32::ZERO,
-            queue,
-            links: Links::NONE,
-            ticket: Job::NO_TICKET,
-            replicate: 1,
-            nacks: 0,
-            additional_deliveries: 0,
-            phase: Phase::Standby,
-            flags: JobFlags::NONE,
-            ownership: OwnerFields::FIRST,
-        }
-    }
-
     /// When a delay that counts from the creation is over. Creation times never go back, so they are ahead of a clock
     /// that was set back while the process was down: then it counts from `now`.
     pub(crate) fn end_of_delay(&self, now: UnixMillis) -> UnixMillis {
-        self.ctime.millis().min(now) + self.delay.millis()
+        self.ctime.millis().min(now) + self.delay().millis()
     }
 
     /// The sort key of queues.
@@ -109,7 +81,7 @@ impl Job {
 
     /// Whether the job may be delivered only once: its RETRY is 0.
     pub(crate) fn is_at_most_once(&self) -> bool {
-        self.retry == Span32::ZERO
+        self.retry() == Span32::ZERO
     }
 
     /// Whether another node may hold a copy.
@@ -126,12 +98,12 @@ impl Job {
     pub(crate) fn lacks_copies(&self) -> bool {
         self.phase != Phase::Ended
             && !self.is_at_most_once()
-            && self.replicas.confirmed().len() < u32::from(self.replicate)
+            && self.replicas().confirmed().len() < u32::from(self.replicate())
     }
 
     /// Whether a worker that got the job from this node may still be at it.
     pub(crate) fn is_leased(&self, now: UnixMillis) -> bool {
-        self.phase == Phase::Leased && !self.is_at_most_once() && self.requeue_at > now
+        self.phase == Phase::Leased && !self.is_at_most_once() && self.requeue_at() > now
     }
 
     /// Whether the job is kept from its queue on purpose, here or at its owner.
@@ -152,7 +124,7 @@ impl Job {
     /// The nodes that may hold a replica.
     #[inline]
     pub(crate) fn holders(&self) -> NodeSet {
-        self.replicas.holders()
+        self.profile.holders
     }
 
     /// The flags for the append-only file. There DELIVERED means that a worker may have the job now.
@@ -178,7 +150,7 @@ impl Job {
 
     /// How long a holder waits that is not the one to act: the retry time, but not less than the shortest patience.
     pub(crate) fn patience(&self) -> Millis {
-        let retry = self.retry.millis();
+        let retry = self.retry().millis();
         if self.is_shared() { retry.max(SHORTEST_PATIENCE) } else { retry }
     }
 
@@ -190,13 +162,13 @@ impl Job {
     /// What every job counts against the memory limit: record, index and queue entry.
     pub(crate) const FIXED_BYTES: usize = size_of::<Job>() + INDEX_BYTES + QUEUE_ENTRY_BYTES;
 
-    /// What the job counts against the memory limit, without a body that it may share (`memory/bodies.rs`).
+    /// What the job counts against the memory limit, without its profile and a body that it may share (`memory/bodies.rs`).
     ///
     /// A function of the body alone, so that what is added for a job is what is subtracted for it later.
     pub(crate) fn heap_bytes(&self) -> usize {
-        match &self.body {
-            JobBody::Small(bytes) => Job::FIXED_BYTES + block_bytes(bytes.len()),
-            JobBody::Shared(_) | JobBody::Spilled(_) => Job::FIXED_BYTES,
+        match self.body() {
+            BodyView::Small(bytes) => Job::FIXED_BYTES + block_bytes(bytes.len()),
+            BodyView::Shared(_) | BodyView::Spilled(_) => Job::FIXED_BYTES,
         }
     }
 }
@@ -312,23 +284,29 @@ impl JobFlags {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::engine::api::body::JobBody;
+    use crate::engine::store::job_fields::NewJob;
 
     /// A job that differs from others by `number`, created at `ctime`.
     pub(crate) fn sample(number: u32, ctime: u64) -> Job {
+        plain(number, ctime).alone()
+    }
+
+    /// The same, unpacked.
+    pub(crate) fn plain(number: u32, ctime: u64) -> NewJob {
         let mut random = [0; 18];
         random[..4].copy_from_slice(&number.to_be_bytes());
         let id = JobId::new([1, 2, 3, 4], random, Millis(60_000), true);
-        Job::new(id, Ctime(ctime), QueueId(0), JobBody::copied(b""))
+        NewJob::plain(id, Ctime(ctime), QueueId(0), JobBody::copied(b""))
     }
 
     #[test]
-    fn a_hundred_byte_job_counts_252_bytes() {
-        let mut job = sample(1, 1);
-        assert_eq!(job.heap_bytes(), 140, "an empty body has no block");
-        job.body = JobBody::copied(&[0; 100]);
-        assert_eq!(job.heap_bytes(), 140 + 112);
-        job.body = JobBody::copied(&[0; 3000]);
-        assert_eq!(job.heap_bytes(), 140, "a long body is counted once for all jobs that share it");
+    fn a_hundred_byte_job_counts_204_bytes() {
+        let bytes_with =
+            |body: &[u8]| NewJob { body: JobBody::copied(body), ..plain(1, 1) }.alone().heap_bytes();
+        assert_eq!(bytes_with(b""), 92, "an empty body has no block");
+        assert_eq!(bytes_with(&[0; 100]), 92 + 112);
+        assert_eq!(bytes_with(&[0; 3000]), 92, "a long body is counted once for all jobs that share it");
     }
 
     #[test]

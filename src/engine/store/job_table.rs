@@ -21,9 +21,11 @@ use std::ops;
 use foldhash::fast::FixedState;
 
 use super::job::Job;
+use super::job_fields::{JobMut, NewJob};
+use super::profile::Profiles;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::extras::Tag;
-use crate::types::{Extras, JobId, KeyMark};
+use crate::types::{Extras, JobId, KeyMark, UnixMillis};
 use extras::ExtrasTable;
 use groups::{GroupIndex, Member};
 use id_index::IdIndex;
@@ -45,6 +47,7 @@ pub(crate) struct JobTable {
     index: IdIndex,
     code: SlotCode,
     extras: ExtrasTable,
+    profiles: Profiles,
     /// Jobs removed since the allocator was last made to tidy up.
     removed: usize,
 }
@@ -68,6 +71,7 @@ impl JobTable {
             index: IdIndex::new(seed),
             code,
             extras: ExtrasTable::new(FixedState::with_seed(seed)),
+            profiles: Profiles::new(seed),
             removed: 0,
         }
     }
@@ -91,16 +95,30 @@ impl JobTable {
         (JobIndex(slot), self.code.name(id, slot))
     }
 
+    /// Makes a record for this table, which shares its profile with alike jobs.
+    #[inline(always)]
+    pub(super) fn build(&mut self, job: NewJob, now: UnixMillis) -> Job {
+        job.pack(now, |profile| self.profiles.for_new_job(profile))
+    }
+
+    /// A job, for changes that may need another profile.
+    #[inline(always)]
+    pub(crate) fn edit(&mut self, job: JobIndex) -> JobMut<'_> {
+        JobMut { job: self.slab.get_mut(job.0).unwrap_or_else(|| no_job(job)), profiles: &mut self.profiles }
+    }
+
     /// Puts a job into the slot that was taken for it.
     pub(super) fn insert_own(&mut self, slot: JobIndex, job: Job) {
+        self.profiles.retain(&job.profile);
         self.slab.fill(slot.0, job);
     }
 
     /// Adds a job that came into being elsewhere or earlier, whose ID must be new, and which must be in no queue and not in the wheel.
     pub(crate) fn insert(&mut self, job: Job) -> JobIndex {
-        assert!(job.awake_at.is_never(), "{} comes with a timer", job.id);
+        assert!(!job.has_timer(), "{} comes with a timer", job.id);
         assert_eq!(job.ticket, Job::NO_TICKET, "{} comes with a place in a queue", job.id);
         let named = self.code.slot(&job.id);
+        self.profiles.retain(&job.profile);
         let slot = self.slab.insert(job);
         if named != slot {
             self.index.insert(slot, &self.slab);
@@ -119,6 +137,7 @@ impl JobTable {
         if self.slab.get(named).is_some_and(|other| other.id == job.id) {
             return Err(Box::new((JobIndex(named), job)));
         }
+        self.profiles.retain(&job.profile);
         let slot = if place == SlotChoice::Named && self.slab.has_room_at(named) {
             self.slab.insert_at(named, job);
             named
@@ -130,14 +149,21 @@ impl JobTable {
                 return Ok(JobIndex(slot));
             }
             return match self.index.find(&self.slab.get(slot).expect("it was just added").id, &self.slab) {
-                Some(other) => Err(Box::new((JobIndex(other), self.slab.remove(slot)))),
+                Some(other) => Err(Box::new((JobIndex(other), self.vacate(slot)))),
                 None => Ok(JobIndex(slot)),
             };
         }
         match self.index.try_insert(slot, &self.slab) {
             Ok(()) => Ok(JobIndex(slot)),
-            Err(other) => Err(Box::new((JobIndex(other), self.slab.remove(slot)))),
+            Err(other) => Err(Box::new((JobIndex(other), self.vacate(slot)))),
         }
+    }
+
+    #[inline(always)]
+    fn vacate(&mut self, slot: u32) -> Job {
+        let job = self.slab.remove(slot);
+        self.profiles.release(&job.profile);
+        job
     }
 
     /// The slot of the job with this ID.
@@ -152,7 +178,7 @@ impl JobTable {
     /// Takes a job out. It must have left its queue and the wheel: both refer to jobs by their slot.
     pub(crate) fn remove(&mut self, job: JobIndex) -> Job {
         let record = &self[job];
-        assert!(record.awake_at.is_never(), "{} leaves a timer behind", record.id);
+        assert!(!record.has_timer(), "{} leaves a timer behind", record.id);
         assert_eq!(record.ticket, Job::NO_TICKET, "{} leaves a queue entry behind", record.id);
         self.removed += 1;
         if self.removed >= REMOVALS_PER_TIDYING {
@@ -162,7 +188,7 @@ impl JobTable {
         if self.code.slot(&self[job].id) != job.0 {
             self.index.remove(job.0, &self.slab);
         }
-        let mut record = self.slab.remove(job.0);
+        let mut record = self.vacate(job.0);
         if record.has_extras() {
             self.extras.set(&mut record, job, Extras::NONE);
         }
@@ -244,6 +270,12 @@ impl JobTable {
         self.extras.bytes()
     }
 
+    /// What the profiles of all jobs count against the memory limit.
+    #[inline]
+    pub(super) fn profile_bytes(&self) -> usize {
+        self.profiles.bytes()
+    }
+
     pub(super) fn reserved_for(&self, job: JobIndex) -> usize {
         self.extras.reserved_for(job)
     }
@@ -312,6 +344,7 @@ impl JobTable {
         self.slab = Slab::new();
         self.index.clear();
         self.extras.clear();
+        self.profiles.clear();
     }
 
     /// One more than the highest slot that may be in use; for picking slots at random.
@@ -328,6 +361,7 @@ impl JobTable {
     /// Recounts everything.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.slab.audit()?;
+        self.profiles.audit(self.iter().map(|(_, job)| &job.profile))?;
         self.extras.audit(self.iter())?;
         self.extras.groups.audit(self.iter().filter_map(|(job, _)| self.member_by_extras(job)))?;
         let indexed = self.iter().filter(|(job, record)| self.code.slot(&record.id) != job.0).count();
@@ -372,7 +406,6 @@ mod tests {
 
     use super::*;
     use crate::engine::store::job::tests::sample;
-    use crate::types::UnixMillis;
 
     #[test]
     #[should_panic = "is added twice"]
@@ -387,7 +420,7 @@ mod tests {
     fn a_job_with_a_timer_cannot_be_removed() {
         let mut jobs = JobTable::new(1);
         let job = jobs.insert(sample(1, 1));
-        jobs[job].awake_at = UnixMillis(1);
+        jobs.edit(job).set_awake_at(UnixMillis(1));
         jobs.remove(job);
     }
 
@@ -397,7 +430,7 @@ mod tests {
         let mut jobs = JobTable::new(1);
         let job = jobs.insert(sample(1, 1));
         jobs.remove(job);
-        jobs[job].nacks += 1;
+        jobs[job].ticket += 1;
     }
 
     proptest! {

@@ -15,7 +15,7 @@ use super::failures::FAILURE_TAGS;
 use super::job::Job;
 use super::phase::Phase;
 use crate::aof::{Acked, Entry, JobRecord, Record, Standing};
-use crate::engine::api::body::JobBody;
+use crate::engine::api::body::BodyView;
 use crate::engine::api::effect::{Appended, Effects, Hold};
 use crate::engine::api::input::Persistence;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
@@ -139,7 +139,7 @@ impl Store {
     pub(super) fn log_removal(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
         // Also of an expired job: by the next start its queue may want dead letters of such jobs.
-        let would_return = || job.expires_at > self.rt.now || job.queue != QueueId::NONE;
+        let would_return = || job.expires_at() > self.rt.now || job.queue != QueueId::NONE;
         if self.journal.on && job.phase != Phase::Replicating && would_return() {
             self.journal.log.add(&Record::Forgotten { id: job.id }, Hold::Policy);
         }
@@ -209,14 +209,14 @@ impl Store {
                     log.add(&Record::Holders { id: job.id, holders }, Hold::No);
                 }
                 let hold = if job.is_at_most_once() { Hold::Policy } else { Hold::No };
-                let requeue_at = self.journal.wall_time(job.requeue_at);
+                let requeue_at = self.journal.wall_time(job.requeue_at());
                 log.add(&Record::Standing(Standing { requeue_at, ..standing_of(job) }), hold);
                 if change == Change::Failures {
                     log.add(&failures_record(job.id, self.jobs.extras(job)), Hold::Policy);
                 }
             } else {
-                self.with_record(job, &mut nodes, |mut record| match (&mut record, &job.body) {
-                    (Record::Job(JobRecord { image, .. }), JobBody::Shared(body)) => {
+                self.with_record(job, &mut nodes, |mut record| match (&mut record, job.body()) {
+                    (Record::Job(JobRecord { image, .. }), BodyView::Shared(body)) => {
                         image.body = BodyArg::Borrowed(b"");
                         log.add(&record, Hold::Policy);
                         log.add_body(Arc::clone(body));
@@ -238,17 +238,17 @@ impl Store {
         nodes.extend(self.ids_of(job.holders()));
         if job.phase == Phase::Ended {
             let holders = nodes.len();
-            nodes.extend(self.ids_of(job.replicas.acknowledged()));
+            nodes.extend(self.ids_of(job.replicas().acknowledged()));
             let (holders, confirmed) = nodes.split_at(holders);
             return show(Record::Acked(Acked {
                 id: job.id,
-                expires_at: self.journal.wall_time(job.expires_at),
+                expires_at: self.journal.wall_time(job.expires_at()),
                 holders: Cow::Borrowed(holders),
                 confirmed: Cow::Borrowed(confirmed),
             }));
         }
         let mut extras = self.jobs.extras(job).without(PROGRESS);
-        let body = job.body.bytes().unwrap_or_else(|at| {
+        let body = job.body().bytes().unwrap_or_else(|at| {
             extras.append(SPILLED, &[&at.to_bytes()]);
             b""
         });
@@ -256,19 +256,19 @@ impl Store {
             id: job.id,
             state: if job.phase == Phase::Queued { JobRecord::QUEUED } else { JobRecord::ACTIVE },
             flags: job.stored_flags(),
-            replicate: u16::from(job.replicate),
-            expires_at: self.journal.wall_time(job.expires_at),
+            replicate: u16::from(job.replicate()),
+            expires_at: self.journal.wall_time(job.expires_at()),
             ctime: job.ctime,
-            delay: job.delay,
-            retry: job.retry,
-            nacks: job.nacks,
-            additional_deliveries: job.additional_deliveries,
+            delay: job.delay(),
+            retry: job.retry(),
+            nacks: job.nacks(),
+            additional_deliveries: job.additional_deliveries(),
             queue: Cow::Borrowed(self.queue_name_of(job).unwrap_or_default()),
             body: BodyArg::Borrowed(body),
             nodes: Cow::Borrowed(&nodes[..]),
             extras,
         };
-        show(Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at) }))
+        show(Record::Job(JobRecord { image, requeue_at: self.journal.wall_time(job.requeue_at()) }))
     }
 
     /// The identities of a set of nodes.
@@ -297,7 +297,7 @@ impl Store {
                                 .for_each(|owner| show(&Entry::Owner(owner)));
                         }
                         shown +=
-                            job.body.bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len();
+                            job.body().bytes().map_or(0, <[u8]>::len) + self.jobs.extras(job).bytes().len();
                     }
                     shown < WALK_BYTES
                 });
@@ -338,9 +338,9 @@ fn failures_record(id: JobId, all: &Extras<'_>) -> Record<'static> {
 fn standing_of(job: &Job) -> Standing {
     Standing {
         id: job.id,
-        requeue_at: job.requeue_at,
-        nacks: job.nacks,
-        additional_deliveries: job.additional_deliveries,
+        requeue_at: job.requeue_at(),
+        nacks: job.nacks(),
+        additional_deliveries: job.additional_deliveries(),
         flags: job.stored_flags(),
         queued: job.phase == Phase::Queued,
     }

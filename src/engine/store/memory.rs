@@ -14,7 +14,7 @@ use super::job::{Job, JobFlags};
 use super::phase::Phase;
 use super::queue_table::IDLE_TIME;
 use super::spill::segments::Segments;
-use crate::engine::api::body::JobBody;
+use crate::engine::api::body::BodyView;
 use crate::engine::api::settings::EvictionPolicy;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::{EndReason, MemoryParts, Millis, UnixMillis};
@@ -80,26 +80,26 @@ impl Memory {
     #[inline]
     pub(super) fn add_job(&mut self, job: &Job) {
         self.jobs += job.heap_bytes();
-        match &job.body {
-            JobBody::Small(_) => {}
-            JobBody::Shared(bytes) => {
+        match job.body() {
+            BodyView::Small(_) => {}
+            BodyView::Shared(bytes) => {
                 self.shared_lengths += bytes.len();
                 bodies::retain(&mut self.shared_bodies, bytes);
             }
-            JobBody::Spilled(at) => self.segments.retain(*at),
+            BodyView::Spilled(at) => self.segments.retain(at),
         }
     }
 
     #[inline]
     pub(super) fn sub_job(&mut self, job: &Job) {
         self.jobs -= job.heap_bytes();
-        match &job.body {
-            JobBody::Small(_) => {}
-            JobBody::Shared(bytes) => {
+        match job.body() {
+            BodyView::Small(_) => {}
+            BodyView::Shared(bytes) => {
                 self.shared_lengths -= bytes.len();
                 self.shared_bodies.release::<Vec<u8>>(bytes);
             }
-            JobBody::Spilled(at) => self.segments.release(*at),
+            BodyView::Spilled(at) => self.segments.release(at),
         }
     }
 
@@ -201,8 +201,8 @@ impl Store {
         }
     }
 
-    /// Records and bodies, cached ones too. A few remaining jobs can keep many pages of records, whose free slots are of no use to bodies. So
-    /// free slots count too, where they exceed an eighth of the limit.
+    /// Records, profiles and bodies, cached ones too. A few remaining jobs can keep many pages of records, whose free slots are of
+    /// no use to bodies. So free slots count too, where they exceed an eighth of the limit.
     #[inline]
     fn job_bytes(&self) -> usize {
         let (max, free) = (self.rt.settings.maxmemory, self.jobs.free_slot_bytes());
@@ -211,7 +211,13 @@ impl Store {
             false => 0,
         };
         let cached = self.spiller.for_filters.bytes();
-        unchecked_sum([self.memory.jobs, self.memory.shared_bodies.bytes(), cached, counted])
+        unchecked_sum([
+            self.memory.jobs,
+            self.jobs.profile_bytes(),
+            self.memory.shared_bodies.bytes(),
+            cached,
+            counted,
+        ])
     }
 
     #[inline]

@@ -53,5 +53,5 @@ impl Store {
 }
 
 pub(crate) fn earlier_attempts(job: &Job) -> u64 {
-    u64::from(job.nacks) + u64::from(job.additional_deliveries)
+    u64::from(job.nacks()) + u64::from(job.additional_deliveries())
 }

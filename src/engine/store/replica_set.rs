@@ -52,9 +52,9 @@ impl Store {
     /// These nodes may hold a job too, and must hear of its end, also after a restart of this node.
     #[inline]
     pub(crate) fn add_holders(&mut self, index: JobIndex, nodes: NodeSet) {
-        let job = &mut self.jobs[index];
-        if !job.replicas.holders.contains_all(nodes) {
-            job.replicas.holders = job.replicas.holders.union(nodes);
+        let mut job = self.jobs.edit(index);
+        if !job.holders().contains_all(nodes) {
+            job.set_holders(job.holders().union(nodes));
             // The first record of a job is written when it has its replicas.
             if job.phase != Phase::Replicating {
                 self.mark_changed(index, Change::Holders);
@@ -66,36 +66,39 @@ impl Store {
     #[inline]
     pub(crate) fn confirm_replicas(&mut self, index: JobIndex, nodes: NodeSet) {
         self.add_holders(index, nodes);
-        let job = &mut self.jobs[index];
+        let mut job = self.jobs.edit(index);
         debug_assert_ne!(job.phase, Phase::Ended);
-        job.replicas.confirmed = job.replicas.confirmed.union(nodes);
+        job.set_confirmed(job.replicas().confirmed.union(nodes));
     }
 
     /// These nodes know that a job has ended.
     #[inline]
     pub(crate) fn confirm_end(&mut self, index: JobIndex, nodes: NodeSet) {
-        let job = &mut self.jobs[index];
+        let mut job = self.jobs.edit(index);
         debug_assert_eq!(job.phase, Phase::Ended);
-        job.replicas.confirmed = job.replicas.confirmed.union(nodes);
+        job.set_confirmed(job.replicas().confirmed.union(nodes));
     }
 
     /// What these nodes have confirmed counts no more. They stay holders.
     pub(crate) fn doubt(&mut self, index: JobIndex, nodes: NodeSet) {
-        let replicas = &mut self.jobs[index].replicas;
-        replicas.confirmed = replicas.confirmed.without(nodes);
+        let mut job = self.jobs.edit(index);
+        job.set_confirmed(job.replicas().confirmed.without(nodes));
     }
 
     /// All other nodes must confirm again. Returns those that had.
     #[inline]
     pub(crate) fn reset_confirmations(&mut self, index: JobIndex) -> NodeSet {
         let myself = NodeSet::only(NodeIndex::MYSELF);
-        std::mem::replace(&mut self.jobs[index].replicas.confirmed, myself).without(myself)
+        let mut job = self.jobs.edit(index);
+        let before = job.replicas().confirmed;
+        job.set_confirmed(myself);
+        before.without(myself)
     }
 
     /// Holders of an ended job are back. One that has not confirmed the end may have replicated the job to nodes that had, so
     /// those must confirm again. Returns them.
     pub(crate) fn doubt_end(&mut self, index: JobIndex, back: NodeSet) -> NodeSet {
-        if self.jobs[index].replicas.confirmed.contains_all(back) {
+        if self.jobs[index].replicas().confirmed.contains_all(back) {
             NodeSet::EMPTY
         } else {
             self.reset_confirmations(index)
@@ -105,12 +108,15 @@ impl Store {
     /// These nodes hold the job no more. Needs no record: a restart skips forgotten nodes, and any other surplus holder only
     /// costs a message.
     pub(crate) fn remove_holders(&mut self, index: JobIndex, nodes: NodeSet) {
-        let replicas = &mut self.jobs[index].replicas;
-        *replicas = ReplicaSet::new(replicas.holders.without(nodes), replicas.confirmed.without(nodes));
+        let mut job = self.jobs.edit(index);
+        job.set_holders(job.holders().without(nodes));
+        self.doubt(index, nodes);
     }
 
     /// Takes over what a record of the append-only file says.
     pub(super) fn restore_replicas(&mut self, index: JobIndex, holders: NodeSet, confirmed: NodeSet) {
-        self.jobs[index].replicas = ReplicaSet::new(holders, confirmed);
+        let mut job = self.jobs.edit(index);
+        job.set_holders(holders);
+        job.set_confirmed(confirmed);
     }
 }

@@ -14,6 +14,7 @@
 
 use super::Store;
 use super::job::{Job, JobFlags};
+use super::job_fields::NewJob;
 use super::job_table::SlotChoice;
 use super::lifecycle::create::record_of;
 use super::phase::Phase;
@@ -74,7 +75,7 @@ impl Store {
             Record::Holders { id, holders } => {
                 if let Some(index) = self.jobs.find(&id) {
                     let holders = self.node_set(&holders);
-                    self.restore_replicas(index, holders, self.jobs[index].replicas.confirmed());
+                    self.restore_replicas(index, holders, self.jobs[index].replicas().confirmed());
                 }
             }
             Record::Acked(acked) => self.restore_acked(&acked),
@@ -129,10 +130,11 @@ impl Store {
         let queued = image.state == JobRecord::QUEUED;
         let extras = image.extras.to_static();
         let (flags, phase) = (image.flags, Phase::at_rest(&extras));
-        let mut job = Job { requeue_at, phase, ..record_of(image, name, holders) };
+        let mut job = NewJob { requeue_at, phase, ..record_of(image, name, holders) };
         if let Some(at) = spilled {
             job.body = JobBody::Spilled(at);
         }
+        let job = self.jobs.build(job, self.rt.now);
         match self.jobs.try_insert(job, place) {
             Ok(index) => self.take_in(index, extras, flags, queued),
             Err(again) => {
@@ -164,7 +166,7 @@ impl Store {
     /// A job comes again. Usually the later record counts: the job stood so when it was written.
     fn restore_again(&mut self, known: JobIndex, job: Job, extras: Extras<'static>, flags: u8, queued: bool) {
         // In a file of RC1 the first record counts until the job is deleted, and done is done everywhere.
-        let first_counts = job.requeue_at == JobRecord::DUE_UNKNOWN;
+        let first_counts = job.requeue_at() == JobRecord::DUE_UNKNOWN;
         // The name must not go with the job that is replaced, and must go if nobody else uses it.
         let name = job.queue;
         self.queues.retain(name);
@@ -239,7 +241,7 @@ impl Store {
         let mut waiting = Vec::new();
         self.jobs.scan(0, usize::MAX, |index, job| {
             if restoring.was_queued(index)
-                && job.expires_at > self.rt.now
+                && job.expires_at() > self.rt.now
                 && self.may_queue_restored(job, requeueing)
             {
                 queued.push((job.ctime, index));
@@ -283,7 +285,7 @@ impl Store {
         let is_alone = job.is_at_most_once() || !job.is_shared();
         !is_spent
             && match requeueing {
-                Requeueing::Own => is_alone && job.requeue_at != JobRecord::DUE_UNKNOWN,
+                Requeueing::Own => is_alone && job.requeue_at() != JobRecord::DUE_UNKNOWN,
                 Requeueing::All => is_alone || job.is_owned(),
             }
     }
@@ -296,7 +298,7 @@ impl Store {
         (reached, requeueing): (UnixMillis, Requeueing),
     ) {
         let job = &self.jobs[index];
-        let is_known = job.requeue_at != JobRecord::DUE_UNKNOWN || requeueing == Requeueing::All;
+        let is_known = job.requeue_at() != JobRecord::DUE_UNKNOWN || requeueing == Requeueing::All;
         let needs_bid = job.is_owned() && job.is_shared() && !job.is_at_most_once();
         if was_queued && !job.is_at_most_once() {
             self.restore_undelivered(index);
@@ -316,40 +318,41 @@ impl Store {
         if job.is_at_most_once() && (was_queued || job.flags.contains(JobFlags::DELIVERED)) {
             return UnixMillis::NEVER;
         }
-        if job.requeue_at != JobRecord::DUE_UNKNOWN {
+        if job.requeue_at() != JobRecord::DUE_UNKNOWN {
             if was_queued {
                 return self.rt.now;
             }
             // A wall clock that was set back must not postpone a job: it waits no longer than when it was new.
-            let born = birth(job.id, job.expires_at);
+            let born = birth(job.id, job.expires_at());
             let may_be_set_back = self.rt.now < reached.max(job.ctime.millis());
             let stage = job.stage();
             let longest = match matches!(stage, Stage::BackingOff | Stage::HandingOff | Stage::Prepared) {
-                true => job.requeue_at.since(born.unwrap_or(reached)),
+                true => job.requeue_at().since(born.unwrap_or(reached)),
                 // A worker may have asked for more than the retry time.
                 false
                     if (stage == Stage::Leased || job.flags.contains(JobFlags::DELIVERED))
                         && !may_be_set_back =>
                 {
-                    job.requeue_at.since(self.rt.now)
+                    job.requeue_at().since(self.rt.now)
                 }
-                false if stage == Stage::Delayed && !may_be_set_back => job.requeue_at.since(self.rt.now),
-                false => Millis(job.delay.millis().0 + job.retry.millis().0),
+                false if stage == Stage::Delayed && !may_be_set_back => job.requeue_at().since(self.rt.now),
+                false => Millis(job.delay().millis().0 + job.retry().millis().0),
             };
             let latest = self.rt.now + longest;
-            let due = if job.requeue_at.is_never() { job.requeue_at } else { job.requeue_at.min(latest) };
+            let due =
+                if job.requeue_at().is_never() { job.requeue_at() } else { job.requeue_at().min(latest) };
             return due.max(self.rt.now);
         }
         // RC1 does not say, but a delay counts from the creation. Copies leave the first queueing to the creator.
         let mine = job.id.is_from(&self.nodes.me());
         let first = job.end_of_delay(self.rt.now);
-        let first = if mine { first } else { first + job.retry.millis() };
-        if !job.delay.is_zero() && !was_queued && first > self.rt.now {
+        let first = if mine { first } else { first + job.retry().millis() };
+        if !job.delay().is_zero() && !was_queued && first > self.rt.now {
             first
         } else if job.is_at_most_once() {
             UnixMillis::NEVER
         } else {
-            self.rt.now + job.retry.millis()
+            self.rt.now + job.retry().millis()
         }
     }
 }

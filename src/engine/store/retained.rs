@@ -72,7 +72,7 @@ impl Store {
         let is_kept = why == EndReason::Distributed
             || (matches!(why, EndReason::Acknowledged | EndReason::Expired)
                 && self.jobs.extras_at(index).get(PREPARED).is_none());
-        let fits = |queue: &[u8]| job.body.len() <= LONGEST_BODY && queue.len() <= LONGEST_NAME;
+        let fits = |queue: &[u8]| job.body().len() <= LONGEST_BODY && queue.len() <= LONGEST_NAME;
         let Some(queue) = self.queue_name_of(job).filter(|queue| is_kept && fits(queue)) else {
             return;
         };
@@ -90,11 +90,11 @@ impl Store {
             created: job.ctime,
             queue,
             attributes,
-            body: job.body.bytes().unwrap_or_default(),
+            body: job.body().bytes().unwrap_or_default(),
             ordering: ordering.bytes(),
         };
         outcome.set(KEPT, &kept.write());
-        if let Some(at) = job.body.spilled() {
+        if let Some(at) = job.body().spilled() {
             outcome.set(SPILLED, &at.to_bytes());
         }
     }

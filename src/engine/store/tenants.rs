@@ -23,6 +23,7 @@ use super::job_table::groups::GROUPED_JOB_BYTES;
 use super::memory::meter::{Cost, Purpose};
 use super::outcomes::{Outcome, Outcomes};
 use super::phase::Phase;
+use super::profile::SharedProfile;
 use super::slot_map::SlotMap;
 use crate::engine::api::policy::Policy;
 use crate::engine::api::policy::values::Rate;
@@ -44,12 +45,12 @@ pub(crate) struct Usage {
 impl Usage {
     pub(crate) fn add(&mut self, job: &Job) {
         self.jobs += 1;
-        self.bytes += job.body.len() as u64;
+        self.bytes += job.body().len() as u64;
     }
 
     pub(crate) fn remove(&mut self, job: &Job) {
         self.jobs -= 1;
-        self.bytes -= job.body.len() as u64;
+        self.bytes -= job.body().len() as u64;
     }
 
     pub(crate) fn gain(&mut self, more: Usage) {
@@ -72,9 +73,11 @@ pub(super) fn record_bytes(extras: &Extras<'_>) -> usize {
     Job::FIXED_BYTES + list + extras.get(GROUP).map_or(0, |_| GROUPED_JOB_BYTES)
 }
 
-/// What the record of a job costs now.
+/// What the record of a job costs now. The first job with a profile pays for it.
 fn charge_for(jobs: &JobTable, index: JobIndex) -> u32 {
-    u32::try_from(record_bytes(jobs.extras_at(index)) + jobs.reserved_for(index)).unwrap_or(u32::MAX)
+    let profile = if jobs[index].profile.jobs() == 1 { SharedProfile::BYTES } else { 0 };
+    u32::try_from(record_bytes(jobs.extras_at(index)) + jobs.reserved_for(index) + profile)
+        .unwrap_or(u32::MAX)
 }
 
 /// What one job costs its tenants, with this charge for its record.
@@ -82,7 +85,7 @@ fn cost_of_job(jobs: &JobTable, job: &Job, charge: u32) -> Cost {
     Cost {
         jobs: 1,
         records: charge.into(),
-        ..Cost::payload(job.body.len() + payload_bytes(jobs.extras(job)))
+        ..Cost::payload(job.body().len() + payload_bytes(jobs.extras(job)))
     }
 }
 

@@ -90,11 +90,10 @@ impl TimerWheel {
             return self.cancel(jobs, job);
         }
         let at = UnixMillis(at.0.max(self.time));
-        let before = jobs[job].awake_at;
-        if !before.is_never() {
-            if self.place_of(before.0) == self.place_of(at.0) {
+        if jobs[job].has_timer() {
+            if self.place_of(jobs[job].awake_at().0) == self.place_of(at.0) {
                 // The same slot; or not sorted in yet, then sorting in will look at the new time.
-                jobs[job].awake_at = at;
+                jobs.edit(job).set_awake_at(at);
                 return;
             }
             self.unlink(jobs, job);
@@ -104,7 +103,7 @@ impl TimerWheel {
 
     /// Takes the job out, if it is in.
     pub(crate) fn cancel(&mut self, jobs: &mut JobTable, job: JobIndex) {
-        if !jobs[job].awake_at.is_never() {
+        if jobs[job].has_timer() {
             self.unlink(jobs, job);
         }
     }
@@ -196,9 +195,9 @@ impl TimerWheel {
         } else {
             jobs[JobIndex(last)].links.next = job.0;
         }
-        let record = &mut jobs[job];
+        let mut record = jobs.edit(job);
         record.links = Links { prev: last, next: Links::END };
-        record.awake_at = at;
+        record.set_awake_at(at);
         self.len += 1;
     }
 
@@ -206,7 +205,7 @@ impl TimerWheel {
     fn take_first(&mut self, jobs: &mut JobTable, place: usize) -> (JobIndex, UnixMillis) {
         let job = JobIndex(self.lists[place].first);
         let record = &mut jobs[job];
-        let at = std::mem::replace(&mut record.awake_at, UnixMillis::NEVER);
+        let at = record.take_awake_at();
         let next = std::mem::replace(&mut record.links, Links::NONE).next;
         if next == Links::END {
             self.empty(place);
@@ -220,7 +219,7 @@ impl TimerWheel {
 
     fn unlink(&mut self, jobs: &mut JobTable, job: JobIndex) {
         let record = &mut jobs[job];
-        let at = std::mem::replace(&mut record.awake_at, UnixMillis::NEVER);
+        let at = record.take_awake_at();
         let Links { prev, next } = std::mem::replace(&mut record.links, Links::NONE);
         if prev != Links::END {
             jobs[JobIndex(prev)].links.next = next;
@@ -267,7 +266,7 @@ impl TimerWheel {
         for place in 0..LISTS {
             len += self.audit_list(jobs, place)?;
         }
-        let with_time = jobs.iter().filter(|(_, job)| !job.awake_at.is_never()).count();
+        let with_time = jobs.iter().filter(|(_, job)| job.has_timer()).count();
         if len != self.len || with_time != self.len {
             return Err(format!("{len} jobs in the lists, {with_time} with a time, {} counted", self.len));
         }
@@ -287,7 +286,7 @@ impl TimerWheel {
             if job.links.prev != prev || len > self.len {
                 return Err(format!("list {place}: {} has a wrong predecessor", job.id));
             }
-            let at = job.awake_at;
+            let at = job.awake_at();
             if at.is_never() || at.0 < self.time || (place != UNSORTED && self.place_of(at.0) != place) {
                 return Err(format!("list {place}: {} at {at:?} does not belong there", job.id));
             }
@@ -338,7 +337,7 @@ mod tests {
             assert_eq!(wheel.next_deadline(), Some(UnixMillis(at)), "exact when it is near");
             assert_eq!(pop_all(&mut jobs, &mut wheel, at).0, [0], "{delay}");
             assert_eq!((wheel.len(), wheel.next_deadline()), (0, None));
-            assert!(jobs[JobIndex(0)].awake_at.is_never());
+            assert!(jobs[JobIndex(0)].awake_at().is_never());
         }
     }
 
@@ -423,7 +422,7 @@ mod tests {
                 Op::Set(job, ahead) => {
                     let at = self.now.saturating_add_signed(ahead);
                     self.wheel.set(&mut self.jobs, JobIndex(job), UnixMillis(at));
-                    let kept = self.jobs[JobIndex(job)].awake_at.0;
+                    let kept = self.jobs[JobIndex(job)].awake_at().0;
                     assert!(kept == at || at < kept && kept <= self.now, "{at} became {kept}");
                     self.model[job as usize] = Some(kept);
                 }
@@ -473,7 +472,7 @@ mod tests {
             let at = self.model[job.0 as usize].take().expect("only jobs that were set are popped");
             assert!(at <= self.now, "popped at {} before its time {at}", self.now);
             assert!(self.model.iter().flatten().all(|other| *other >= at), "an earlier one is left");
-            assert!(self.jobs[job].awake_at.is_never());
+            assert!(self.jobs[job].awake_at().is_never());
             Some(job)
         }
 
@@ -485,7 +484,7 @@ mod tests {
             assert_eq!(deadline.is_some(), first.is_some());
             assert!(deadline.is_none_or(|deadline| deadline.0 <= *first.unwrap()), "late");
             for (n, at) in self.model.iter().enumerate() {
-                assert_eq!(self.jobs[JobIndex(n as u32)].awake_at.0, at.unwrap_or(u64::MAX));
+                assert_eq!(self.jobs[JobIndex(n as u32)].awake_at().0, at.unwrap_or(u64::MAX));
             }
         }
     }

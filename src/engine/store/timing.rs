@@ -60,7 +60,7 @@ impl Store {
         let (job, now) = (&self.jobs[index], self.rt.now);
         let Some(timing) = self.queues.queue_mut(job.queue).map(|queue| queue.timing_mut()) else { return };
         let Some(weight) = timing.sample(now) else { return };
-        if (job.nacks, job.additional_deliveries) == (0, 0) {
+        if (job.nacks(), job.additional_deliveries()) == (0, 0) {
             timing.durations.waiting.record(now.since(job.end_of_delay(now)), weight);
         }
         self.timing.leases.insert(index, (now, weight));

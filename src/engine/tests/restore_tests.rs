@@ -216,7 +216,7 @@ fn a_pause_is_as_long_after_a_restart_as_before() {
     held.requeue_at = NOW + Millis::from_secs(21);
     let engine = restored(vec![Record::Job(held)], Requeueing::Own);
     let index = engine.store.jobs.find(&id(1, 5)).expect("it is held back");
-    assert_eq!(engine.store.jobs[index].requeue_at.since(NOW), Millis::from_secs(21));
+    assert_eq!(engine.store.jobs[index].requeue_at().since(NOW), Millis::from_secs(21));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn the_pause_of_a_job_whose_id_tells_no_life_is_neither_dropped_nor_stretched() 
         held.requeue_at = NOW + set_back + pause;
         let engine = restored(vec![Record::Job(other), Record::Job(held)], Requeueing::Own);
         let left =
-            engine.store.jobs[engine.store.jobs.find(&id).expect("it is held back")].requeue_at.since(NOW);
+            engine.store.jobs[engine.store.jobs.find(&id).expect("it is held back")].requeue_at().since(NOW);
         assert!((pause.0..=pause.0 + 180_000).contains(&left.0), "{left:?}");
     }
 }

@@ -165,7 +165,7 @@ impl Delivery {
                 (false, _) => Millis(0),
                 (true, false) => SHORT_MEMORY,
                 // A missing member may come back with an earlier job for as long as jobs live.
-                (true, true) => job.expires_at.since(store.rt.now).max(policy.ttl.millis()),
+                (true, true) => job.expires_at().since(store.rt.now).max(policy.ttl.millis()),
             },
         };
         let vote = Vote {

@@ -428,10 +428,10 @@ pub(crate) fn move_job(
         return Ok(());
     }
     let job = &store.jobs[index];
-    let (id, left) = (successor_of(&job.id, Derivation::Move), job.expires_at.since(store.rt.now));
+    let (id, left) = (successor_of(&job.id, Derivation::Move), job.expires_at().since(store.rt.now));
     let mut next = AddJob {
         ttl: Some(left),
-        retry: Some(job.retry),
+        retry: Some(job.retry()),
         ..admit::derived_job(store, index, to, store.jobs.extras(job).for_another_job())
     };
     let home = died_in(&next.extras).map(<[u8]>::to_vec);

@@ -313,7 +313,7 @@ fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     match job.stage() {
         _ if job.is_owned() || job.state() != JobState::Active => active_part(job),
         Stage::Leased => Some(ActiveJob::Working),
-        Stage::Delayed | Stage::Prepared if !job.delay.is_zero() && job.requeue_at > store.rt.now => {
+        Stage::Delayed | Stage::Prepared if !job.delay().is_zero() && job.requeue_at() > store.rt.now => {
             Some(ActiveJob::Delayed)
         }
         _ => active_part(job),
@@ -344,19 +344,19 @@ fn found(store: &Store, at: Ctime, job: &Job, body: &[u8]) -> FoundJob<'static> 
     extras.remove(RESULT);
     let image = JobImage {
         state: part.map_or(job.state() as u8, |part| part as u8),
-        replicate: u16::from(job.replicate),
-        expires_at: job.expires_at,
+        replicate: u16::from(job.replicate()),
+        expires_at: job.expires_at(),
         ctime: job.ctime,
-        delay: job.delay,
-        retry: job.retry,
-        nacks: job.nacks,
-        additional_deliveries: job.additional_deliveries,
+        delay: job.delay(),
+        retry: job.retry(),
+        nacks: job.nacks(),
+        additional_deliveries: job.additional_deliveries(),
         queue: store.queues.name(job.queue).to_vec().into(),
         body: BodyArg::Owned(body.to_vec()),
         extras,
         ..nothing_but(job.id)
     };
-    FoundJob { at, size: job.body.len() as u64, job: image }
+    FoundJob { at, size: job.body().len() as u64, job: image }
 }
 
 /// What a search needs to know of this node.
@@ -425,8 +425,8 @@ fn nothing_but(id: JobId) -> JobImage<'static> {
 fn time_of(job: &Job, part: Option<ActiveJob>, now: UnixMillis) -> Ctime {
     match part {
         Some(ActiveJob::Delayed) => Ctime::at(job.end_of_delay(now)),
-        Some(ActiveJob::Retrying | ActiveJob::Working) if !job.requeue_at.is_never() => {
-            Ctime::at(job.requeue_at)
+        Some(ActiveJob::Retrying | ActiveJob::Working) if !job.requeue_at().is_never() => {
+            Ctime::at(job.requeue_at())
         }
         // As queues have them.
         _ => job.ctime,

@@ -35,7 +35,7 @@ pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) ->
     let mark = out.rows_mark();
     if let Some((_, queue)) = store.queues.find_queue(name) {
         let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-        let size = |index| Effects::row_bytes(name, store.jobs[index].body.len());
+        let size = |index| Effects::row_bytes(name, store.jobs[index].body().len());
         let fits = match count {
             0.. => out.fits_reply(queue.iter(&store.jobs).take(wanted).map(size)),
             _ => out.fits_reply(queue.iter_rev(&store.jobs).take(wanted).map(size)),
@@ -46,8 +46,8 @@ pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) ->
         let mut show = |index| {
             let job: &Job = &store.jobs[index];
             debug_assert_eq!(job.state(), JobState::Queued);
-            let counters = (job.nacks, job.additional_deliveries);
-            out.add_row(job.id, name, &job.body, counters, store.jobs.extras(job));
+            let counters = (job.nacks(), job.additional_deliveries());
+            out.add_row(job.id, name, job.body(), counters, store.jobs.extras(job));
         };
         if count >= 0 {
             queue.iter(&store.jobs).take(wanted).for_each(&mut show);

@@ -91,7 +91,7 @@ pub(crate) fn scan_jobs(store: &mut Store, request: &JScan<'_>, out: &mut Effect
             let texts = || store.queues.name(job.queue).len() + store.jobs.extras(job).bytes().len();
             match request.reply {
                 JScanReply::Id if room.take(ELEMENT_BYTES) => ids.push(job.id),
-                JScanReply::All if room.take(DETAILS_BYTES + texts() + job.body.len()) => {
+                JScanReply::All if room.take(DETAILS_BYTES + texts() + job.body().len()) => {
                     jobs.push(store.job_details(job))
                 }
                 _ => return false,
@@ -138,19 +138,19 @@ const FIRST_SLOT: u64 = 1 << 40;
 pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
     if !job.is_owned() && job.phase != Phase::Replicating {
         // Without counts, it is a committed job's delay as a legacy node announces it, or a hand-off.
-        return (job.is_held() && (job.nacks, job.additional_deliveries) != (0, 0))
+        return (job.is_held() && (job.nacks(), job.additional_deliveries()) != (0, 0))
             .then_some(ActiveJob::Retrying);
     }
-    let is_delayed = !job.delay.is_zero() && !job.flags.contains(JobFlags::ANNOUNCED);
+    let is_delayed = !job.delay().is_zero() && !job.flags.contains(JobFlags::ANNOUNCED);
     let is_untried =
-        (job.nacks, job.additional_deliveries) == (0, 0) && !job.flags.contains(JobFlags::DELIVERED);
+        (job.nacks(), job.additional_deliveries()) == (0, 0) && !job.flags.contains(JobFlags::DELIVERED);
     match job.phase {
         Phase::Leased => Some(ActiveJob::Working),
         Phase::Delayed | Phase::Suspended | Phase::Prepared | Phase::AwaitingFanOut if is_delayed => {
             Some(ActiveJob::Delayed)
         }
         // It fell due during a pause, and has changed its owner since.
-        Phase::Suspended if !job.delay.is_zero() && is_untried => Some(ActiveJob::Delayed),
+        Phase::Suspended if !job.delay().is_zero() && is_untried => Some(ActiveJob::Delayed),
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Some(ActiveJob::Retrying),
         Phase::Replicating
         | Phase::Queued

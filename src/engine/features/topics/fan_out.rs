@@ -128,7 +128,7 @@ pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: Job
             replicator.verify_copies_later(store, job);
         }
         // More nodes may have been asked for the parent than it needed, and one that has refused it says so now.
-        if !is_first || holders.len() > u32::from(store.jobs[job].replicate) {
+        if !is_first || holders.len() > u32::from(store.jobs[job].replicate()) {
             ownership::report(store, holders, job);
         }
     }
@@ -179,11 +179,11 @@ fn make_bound_jobs(
     let ttls = store.jobs.extras(job).get(TARGET_TTLS).unwrap_or_default().to_vec();
     let ttls: BTreeMap<&[u8], &[u8]> = Pairs::new(&ttls).collect();
     let extras = store.jobs.extras(job).for_another_job();
-    let body = match job.body.to_body() {
+    let body = match job.body().to_body() {
         Some(Body::Small(bytes)) if bytes.len() >= SHARED_FROM => Body::Shared(Arc::new(bytes.into())),
         body => body.unwrap_or_else(|| Body::copied(b"")),
     };
-    let (confirmed, left) = (job.replicas.confirmed(), job.expires_at.since(store.rt.now));
+    let (confirmed, left) = (job.replicas().confirmed(), job.expires_at().since(store.rt.now));
     let span = |text: &[u8]| Span32::parse(&[text]).ok();
     let (mut jobs, mut last_retry) = (Vec::new(), (&b""[..], None));
     // Only the owner makes the job of a queue with `retry 0`, and only if no owner before it can have done so.

@@ -43,7 +43,7 @@ pub(in crate::engine::replication) fn collect_later(store: &mut Store, index: Jo
 /// The time of an ended job has come: another attempt.
 pub(crate) fn on_timer(store: &mut Store, index: JobIndex, out: &mut Effects) {
     let job = &mut store.jobs[index];
-    if job.requeue_at <= store.rt.now {
+    if job.requeue_at() <= store.rt.now {
         let tries = job.flags.tries();
         job.flags.set_tries(tries + 1);
         collect(store, index, out);
@@ -61,7 +61,7 @@ pub(crate) fn collect(store: &mut Store, index: JobIndex, out: &mut Effects) {
         return collect_later(store, index);
     }
     let asked = if job.is_dummy() { store.nodes.members() } else { job.holders() };
-    ask(store, index, asked.without(job.replicas.acknowledged()), out);
+    ask(store, index, asked.without(job.replicas().acknowledged()), out);
     collect_later(store, index);
 }
 
@@ -113,9 +113,9 @@ pub(super) fn is_collected(store: &Store, index: JobIndex) -> bool {
     let job = &store.jobs[index];
     // A job that nobody knows is not looked for any more when everybody has said so. A failing node may know it.
     if job.is_dummy() {
-        return !store.rt.is_joining && job.replicas.acknowledged().contains_all(store.nodes.members());
+        return !store.rt.is_joining && job.replicas().acknowledged().contains_all(store.nodes.members());
     }
-    job.replicas.acknowledged().contains_all(job.holders())
+    job.replicas().acknowledged().contains_all(job.holders())
 }
 
 /// The digest of a set of holders; 0 for none, which stands for "does not know the job".
@@ -142,7 +142,7 @@ pub(crate) fn got_ack(store: &mut Store, sender: NodeIndex, id: JobId, known: bo
     let job = &store.jobs[index];
     if known {
         store.add_holders(index, NodeSet::only(sender));
-    } else if !job.is_dummy() && !job.replicas.acknowledged().contains(sender) {
+    } else if !job.is_dummy() && !job.replicas().acknowledged().contains(sender) {
         resync::suspect_unknown_holders(store, index);
     }
     store.confirm_end(index, NodeSet::only(sender));

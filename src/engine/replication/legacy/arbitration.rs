@@ -46,15 +46,16 @@ fn holder_speaks(store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effe
 
 /// Counters only grow, so the greater value is the right one; nodes that cannot tell theirs say what to add.
 fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Totals>) {
-    let job = &mut store.jobs[index];
-    let before = (job.nacks, job.additional_deliveries);
-    (job.nacks, job.additional_deliveries) = match totals {
+    let mut job = store.jobs.edit(index);
+    let before = (job.nacks(), job.additional_deliveries());
+    let after = match totals {
         Some(totals) => (before.0.max(totals.nacks), before.1.max(totals.additional_deliveries)),
         None => {
             (before.0.saturating_add(counts.nack.into()), before.1.saturating_add(counts.delivery.into()))
         }
     };
-    if before != (job.nacks, job.additional_deliveries) {
+    if before != after {
+        job.set_counters(after.0, after.1);
         store.mark_changed(index, Change::Standing);
         store.clear_progress(index);
     }
@@ -63,7 +64,7 @@ fn count(store: &mut Store, index: JobIndex, counts: Counts, totals: Option<Tota
 /// When this node takes a job that another has just reported, unless it hears more. Never sooner than it would have.
 fn next_silence(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
     let job = &store.jobs[index];
-    let earlier = Some(job.requeue_at)
+    let earlier = Some(job.requeue_at())
         .filter(|at| !at.is_never() && !job.phase.is_parked() && job.phase != Phase::Queued);
     (store.rt.now + span).max(earlier.unwrap_or_default())
 }
@@ -159,10 +160,11 @@ impl Replicator {
     ) {
         let Some(index) = holder_speaks(store, sender, id, out) else { return };
         let (job, due) = (&store.jobs[index], store.rt.now + pause);
-        let is_known = totals.nacks <= job.nacks && totals.additional_deliveries <= job.additional_deliveries;
+        let is_known =
+            totals.nacks <= job.nacks() && totals.additional_deliveries <= job.additional_deliveries();
         let is_repeated = match job.stage() {
             // Holders round a backoff down when they repeat it to each other.
-            Stage::BackingOff => job.requeue_at >= due || job.is_owned(),
+            Stage::BackingOff => job.requeue_at() >= due || job.is_owned(),
             // The sender was away, and repeats the backoff that preceded this delivery.
             Stage::Leased => job.is_owned(),
             _ => false,

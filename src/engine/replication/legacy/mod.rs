@@ -101,8 +101,8 @@ pub(super) fn announce(
     if nodes.is_empty() || !job.is_owned() {
         return;
     }
-    let (id, stage, left) = (job.id, job.stage(), job.requeue_at.since(store.rt.now));
-    let totals = Totals { nacks: job.nacks, additional_deliveries: job.additional_deliveries };
+    let (id, stage, left) = (job.id, job.stage(), job.requeue_at().since(store.rt.now));
+    let totals = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
     let (phase, is_long, attempts) =
         (job.phase, left > job.patience() && !job.is_at_most_once(), earlier_attempts(job));
     let (extras, queued) = (store.jobs.extras(job).clone(), Notice::Queued { counts, totals: Some(totals) });
@@ -162,7 +162,7 @@ pub(super) fn hand_over(
         Stage::Leased | Stage::HandingOff => return false,
         Stage::Waiting => Span32::ZERO,
         // A short wait for replicas leaves whole seconds as they are, which is all that RC1 can be told.
-        _ if job.phase == Phase::Replicating && job.delay.millis().0 < left.0 + 50 => job.delay,
+        _ if job.phase == Phase::Replicating && job.delay().millis().0 < left.0 + 50 => job.delay(),
         // With a delay the node looks at the queue's pause.
         _ => Span32::new(left.max(Millis(1))),
     };
@@ -186,7 +186,7 @@ pub(super) fn hand_over(
 /// A stub tells the new owner of an at-most-once job to queue its replica.
 pub(super) fn release(store: &mut Store, index: JobIndex, owner: NodeIndex, out: &mut Effects) {
     let (job, to) = (&store.jobs[index], NodeSet::only(owner).intersection(store.nodes.legacy()));
-    let delay = if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at.since(store.rt.now) };
+    let delay = if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at().since(store.rt.now) };
     let message = Message::Release { job: job.id, delay };
     store.hold_replies(Hold::Policy);
     store.nodes.send_if_supported(to, &message, out);

@@ -292,7 +292,7 @@ impl Replicator {
                 || job
                     .owner()
                     .is_some_and(|owner| owner == NodeIndex::MYSELF || store.nodes.has_stopped(owner)));
-        let (stage, is_due) = (job.stage(), job.requeue_at <= now);
+        let (stage, is_due) = (job.stage(), job.requeue_at() <= now);
         let may_be_running = !is_certain
             && (stage == Stage::Waiting || is_due && matches!(stage, Stage::Delayed | Stage::BackingOff));
         let is_timed = stage == Stage::Dequeued || !job.has_announcing_owner();
@@ -310,10 +310,10 @@ impl Replicator {
             _ => (stage, Counts::NONE),
         };
         let is_for_topic = job.has_extras() && store.jobs.extras(job).get(TARGETS).is_some();
-        let job = &mut store.jobs[index];
+        let mut job = store.jobs.edit(index);
         // See `Job::may_have_fanned_out`.
-        job.nacks = job.nacks.max((is_for_topic && !is_certain).into());
-        job.additional_deliveries = job.additional_deliveries.saturating_add(counts.delivery.into());
+        job.set_counters(job.nacks().max((is_for_topic && !is_certain).into()), job.additional_deliveries());
+        job.count(0, counts.delivery.into());
         if counts.delivery || may_be_running && job.has_announcing_owner() {
             store.bring_forward(index, now);
         } else if stage == Stage::HandingOff {

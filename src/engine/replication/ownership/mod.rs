@@ -120,8 +120,8 @@ fn role(job: &Job, told: &Ownership, now: UnixMillis) -> Role {
     if job.is_owned() {
         // A takeover counts one attempt. Anything more means that the worker has given the job back, or has a successor.
         let outlasts = !matches!(told.stage, Stage::Leased | Stage::HandingOff)
-            && told.nacks <= job.nacks
-            && told.additional_deliveries <= job.additional_deliveries.saturating_add(1);
+            && told.nacks <= job.nacks()
+            && told.additional_deliveries <= job.additional_deliveries().saturating_add(1);
         let is_undone = told.stage == Stage::Prepared && job.phase != Phase::Prepared;
         Role::Owner { defends: job.is_leased(now) && outlasts || is_undone }
     } else if job.has_announcing_owner() || job.is_at_most_once() {
@@ -227,7 +227,7 @@ impl Replicator {
             Merge::Doubt if store.jobs[index].is_at_most_once() => {}
             Merge::Doubt => {
                 let job = &store.jobs[index];
-                store.doubt_ownership(index, job.stage(), job.requeue_at);
+                store.doubt_ownership(index, job.stage(), job.requeue_at());
                 self.record_changed(store, sender, index);
             }
             Merge::Follow
@@ -293,7 +293,12 @@ impl Replicator {
             && job.has_announcing_owner()
             && !job.is_at_most_once();
         if was_owner {
-            store.follow_legacy(index, None, job.stage(), job.requeue_at.max(store.rt.now + job.patience()));
+            store.follow_legacy(
+                index,
+                None,
+                job.stage(),
+                job.requeue_at().max(store.rt.now + job.patience()),
+            );
             self.watch(store, index);
         }
         was_owner
@@ -363,13 +368,13 @@ fn follow(store: &mut Store, index: JobIndex, told: &JobReport) {
 
 /// The loser of a conflict between two owners may have counted more attempts than the winner.
 fn merge_counters(store: &mut Store, index: JobIndex, told: &JobReport) {
-    let (job, record) = (&mut store.jobs[index], &told.record);
+    let (mut job, record) = (store.jobs.edit(index), &told.record);
     if job.stage() == Stage::Leased || record.stage == Stage::Prepared {
         return;
     }
-    if record.nacks > job.nacks || record.additional_deliveries > job.additional_deliveries {
-        job.nacks = job.nacks.max(record.nacks);
-        job.additional_deliveries = job.additional_deliveries.max(record.additional_deliveries);
+    if record.nacks > job.nacks() || record.additional_deliveries > job.additional_deliveries() {
+        let nacks = job.nacks().max(record.nacks);
+        job.set_counters(nacks, job.additional_deliveries().max(record.additional_deliveries));
         store.mark_changed(index, Change::Standing);
     }
     store.merge_failures(index, &told.extras);
@@ -383,7 +388,7 @@ fn learn_holders(store: &mut Store, sender: NodeIndex, index: JobIndex, told: &J
     }
     let (known, is_owned) = (job.holders(), job.is_owned());
     let confirmed = match told.holders.len() {
-        0 if known.len() <= u32::from(job.replicate) => known,
+        0 if known.len() <= u32::from(job.replicate()) => known,
         0 => NodeSet::only(sender),
         len => store.rows_of(&told.holders[..len.min(told.confirmed.into())]),
     };

@@ -47,7 +47,7 @@ impl Recheck {
             let owner = job.owner().filter(|owner| *owner != NodeIndex::MYSELF && job.phase != Phase::Ended);
             let Some(owner) = owner.filter(|_| job.has_announcing_owner()) else { return false };
             self.seen.insert(owner);
-            job.requeue_at <= now && !job.is_at_most_once()
+            job.requeue_at() <= now && !job.is_at_most_once()
         });
         for index in overdue {
             report(store, store.jobs[index].owner().map_or(NodeSet::EMPTY, NodeSet::only), index);

@@ -175,7 +175,7 @@ impl Takeovers {
             Stage::Delayed | Stage::Prepared => job.patience(),
         };
         let jitter = (job.id.words()[1] ^ u64::from(u32::from_le_bytes(store.nodes.me().prefix()))) % JITTER;
-        let at = (job.requeue_at + grace).max(since + job.patience());
+        let at = (job.requeue_at() + grace).max(since + job.patience());
         Some(if at.is_never() { at } else { at + Millis(jitter) - WARNING_TIME })
     }
 
@@ -239,7 +239,7 @@ impl Takeovers {
 fn ranks_first(store: &Store, job: &Job) -> bool {
     let rank = |node| Rank::of(&job.id, store.nodes.id(node), Version::UNKNOWN_OWNER);
     let rivals =
-        job.replicas.confirmed().intersection(store.nodes.current()).intersection(store.nodes.reachable());
+        job.replicas().confirmed().intersection(store.nodes.current()).intersection(store.nodes.reachable());
     let mut rivals = rivals.iter().filter(|node| !store.nodes.is_gone(*node, store.rt.now));
     let own = rank(NodeIndex::MYSELF);
     job.owner() == Some(NodeIndex::MYSELF) || rivals.all(|node| rank(node) < own && !store.nodes.is_leaving())

@@ -35,7 +35,7 @@ pub(crate) fn send_to_queue(store: &mut Store, jobs: &[JobIndex], to: NodeIndex,
     once.into_iter().for_each(|index| reserve_at(store, index, to, out));
     let (mark, mut records, mut images) = (out.images_mark(), 0, 0);
     for index in others {
-        let has_replica = is_current && images == 0 && store.jobs[index].replicas.confirmed().contains(to);
+        let has_replica = is_current && images == 0 && store.jobs[index].replicas().confirmed().contains(to);
         store.confirm_replicas(index, NodeSet::only(to));
         let is_at_most_once = store.jobs[index].is_at_most_once();
         store.issue_term(index, to, Stage::Waiting, UnixMillis::NEVER);
@@ -133,8 +133,10 @@ pub(in crate::engine::replication) fn hand_to_any(
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    let able =
-        store.jobs[index].replicas.confirmed().intersection(placement::candidates(store, Replication::Sync));
+    let able = store.jobs[index]
+        .replicas()
+        .confirmed()
+        .intersection(placement::candidates(store, Replication::Sync));
     let tiers = [able.intersection(store.nodes.current()), able.intersection(store.nodes.extended()), able];
     let best = tiers.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or(NodeSet::EMPTY);
     placement::choose(store, best, 1).iter().next().is_some_and(|to| hand_over(store, index, to, out))
@@ -165,7 +167,7 @@ impl Replicator {
         let lacks_copies = store.jobs[index].lacks_copies();
         let (job, queue) = (&store.jobs[index], store.jobs[index].queue);
         // The new owner takes it for a job that has changed its queue, and a legacy one for a new job.
-        let is_counted_here = job.delay.is_zero()
+        let is_counted_here = job.delay().is_zero()
             && !store.stands_apart(index)
             && store.nodes.current().contains_all(job.holders());
         store.queues.open(queue, store.rt.now);

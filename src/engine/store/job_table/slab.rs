@@ -6,7 +6,7 @@
 
 use crate::engine::store::job::Job;
 
-/// Slots of a page: 128 KiB of records.
+/// Slots of a page: 80 KiB of records.
 const PAGE_SLOTS: usize = 1024;
 const PAGE_BITS: u32 = PAGE_SLOTS.ilog2();
 const WORDS: usize = PAGE_SLOTS / 64;

@@ -8,7 +8,8 @@ use crate::engine::api::body::JobBody;
 use crate::engine::api::request::Replication;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
-use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::job::JobFlags;
+use crate::engine::store::job_fields::NewJob;
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::replica_set::ReplicaSet;
@@ -60,7 +61,7 @@ impl Store {
                 (Some(slot), id, NodeSet::EMPTY)
             }
         };
-        let job = Job {
+        let job = NewJob {
             expires_at,
             replicas: ReplicaSet::new(
                 others.without(NodeSet::only(NodeIndex::MYSELF)).union(confirmed),
@@ -69,8 +70,9 @@ impl Store {
             delay: draft.delay,
             retry: draft.retry,
             replicate: u8::try_from(draft.replicate).unwrap_or(u8::MAX),
-            ..Job::new(id, ctime, draft.queue, draft.body)
+            ..NewJob::plain(id, ctime, draft.queue, draft.body)
         };
+        let job = self.jobs.build(job, self.rt.now);
         let index = match slot {
             Some(slot) => {
                 self.jobs.insert_own(slot, job);
@@ -108,7 +110,7 @@ impl Store {
 
     /// Queues a job that is new here, now or when its delay is over.
     pub(crate) fn start(&mut self, index: JobIndex) {
-        if self.jobs[index].delay.is_zero() {
+        if self.jobs[index].delay().is_zero() {
             self.queue(index, Cause::First);
         } else {
             self.set_due(index, Due::Delayed);
@@ -117,19 +119,21 @@ impl Store {
 
     /// Takes a job that came from elsewhere into the table, active and without a time, not even for its end: the
     /// caller sees to it that it is looked at. This node is one of its holders, and believes that the `others` have
-    /// their copies. `name` is that of its queue if it was found.
+    /// their copies, and that `sender` owns it. `name` is that of its queue if it was found.
     pub(crate) fn take_copy_of(
         &mut self,
         image: JobImage<'_>,
         name: Option<QueueId>,
         others: NodeSet,
+        sender: NodeIndex,
     ) -> JobIndex {
         let holders = others.union(NodeSet::only(NodeIndex::MYSELF));
         let name = name.unwrap_or_else(|| self.queues.intern(&image.queue));
         let mut extras = image.extras.to_static();
-        let mut job = record_of(image, name, holders);
+        let mut job = NewJob { owner: sender, ..record_of(image, name, holders) };
         job.flags.remove(JobFlags::DELIVERED);
         job.phase = Phase::at_rest(&extras);
+        let job = self.jobs.build(job, self.rt.now);
         let index = self.jobs.insert(job);
         if !extras.is_empty() {
             // A reference has no meaning here, and would be taken for one of this node's after a restart.
@@ -151,13 +155,15 @@ impl Store {
         why: Option<EndReason>,
         life: Millis,
     ) -> JobIndex {
-        let index = self.jobs.insert(Job {
+        let job = NewJob {
             phase: Phase::Ended,
             expires_at: self.rt.now + life,
             replicas: ReplicaSet::new(NodeSet::EMPTY, NodeSet::only(NodeIndex::MYSELF)),
-            ..Job::new(id, Ctime::at(self.rt.now), QueueId::NONE, JobBody::copied(b""))
-        });
-        self.jobs[index].set_end_reason(why);
+            ..NewJob::plain(id, Ctime::at(self.rt.now), QueueId::NONE, JobBody::copied(b""))
+        };
+        let job = self.jobs.build(job, self.rt.now);
+        let index = self.jobs.insert(job);
+        self.jobs.edit(index).set_end_reason(why);
         self.account_for(index);
         index
     }
@@ -198,8 +204,9 @@ impl Store {
 }
 
 /// The record of a job that came as an image.
-pub(crate) fn record_of(image: JobImage<'_>, queue: QueueId, holders: NodeSet) -> Job {
-    Job {
+#[inline(always)]
+pub(crate) fn record_of(image: JobImage<'_>, queue: QueueId, holders: NodeSet) -> NewJob {
+    NewJob {
         expires_at: image.expires_at,
         replicas: ReplicaSet::new(holders, holders),
         delay: image.delay,
@@ -208,6 +215,6 @@ pub(crate) fn record_of(image: JobImage<'_>, queue: QueueId, holders: NodeSet) -
         nacks: image.nacks,
         additional_deliveries: image.additional_deliveries,
         flags: JobFlags::from_wire(image.flags),
-        ..Job::new(image.id, image.ctime, queue, image.body.into())
+        ..NewJob::plain(image.id, image.ctime, queue, image.body.into())
     }
 }

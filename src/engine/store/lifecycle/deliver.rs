@@ -82,7 +82,7 @@ impl Store {
     /// Timers run late after a stall, or when many are due. An expired job that has left its queue waits for its own.
     #[inline]
     fn set_aside_if_expired(&mut self, index: JobIndex) -> bool {
-        let is_expired = self.jobs[index].expires_at <= self.rt.now;
+        let is_expired = self.jobs[index].expires_at() <= self.rt.now;
         if is_expired {
             self.set_state(index, Phase::Standby);
         }
@@ -136,8 +136,8 @@ impl Store {
             }
         }
         let job = &self.jobs[index];
-        let counters = (job.nacks, job.additional_deliveries);
-        out.add_row(job.id, self.queues.name(job.queue), &job.body, counters, self.jobs.extras_at(index));
+        let counters = (job.nacks(), job.additional_deliveries());
+        out.add_row(job.id, self.queues.name(job.queue), job.body(), counters, self.jobs.extras_at(index));
     }
 
     /// Most jobs end before their lease is announced. The other holders must know at once of one that outlasts the retry time,
@@ -157,7 +157,7 @@ impl Store {
         self.jobs.find(&handed.id).filter(|index| {
             let job = &self.jobs[*index];
             job.is_in_flight()
-                && (job.nacks, job.additional_deliveries) == (handed.nacks, handed.additional_deliveries)
+                && (job.nacks(), job.additional_deliveries()) == (handed.nacks, handed.additional_deliveries)
         })
     }
 
@@ -165,8 +165,8 @@ impl Store {
     pub(crate) fn renew_unsent(&mut self, handed: &HandedJob) {
         let Some(index) = self.still_handed(handed) else { return };
         let job = &self.jobs[index];
-        let lease = job.retry.millis().max(SHORTEST_PATIENCE);
-        if !job.is_at_most_once() && job.requeue_at < self.rt.now + lease {
+        let lease = job.retry().millis().max(SHORTEST_PATIENCE);
+        if !job.is_at_most_once() && job.requeue_at() < self.rt.now + lease {
             self.set_due(index, Due::Leased(Some(lease)));
             self.plan_lease_announcement(index, None, false);
         }

@@ -68,31 +68,32 @@ impl Store {
                 self.set_phase(index, phase);
             }
         }
-        let job = &mut self.jobs[index];
+        let mut job = self.jobs.edit(index);
         let period = match due {
             Due::Leased(Some(lease)) | Due::Renewed(Some(lease)) => lease,
-            _ => job.retry.millis(),
+            _ => job.retry().millis(),
         };
         let retry = now + period;
-        job.requeue_at = match due {
+        let at = match due {
             Due::Never => UnixMillis::NEVER,
             Due::Attempt(at) => at,
             // It counts from the command, however long the copies took: the time to live does so too.
             Due::Delayed => job.end_of_delay(now).max(now),
             // Who may deliver a job only once does not queue it again, whatever becomes of it.
             Due::Waits if job.is_at_most_once() => UnixMillis::NEVER,
-            Due::Leased(_) | Due::Renewed(_) if job.is_at_most_once() => job.requeue_at,
+            Due::Leased(_) | Due::Renewed(_) if job.is_at_most_once() => job.requeue_at(),
             Due::Waits | Due::Leased(_) => retry,
-            Due::Renewed(lease) if job.requeue_at.is_never() || was_leased && lease.is_some() => retry,
+            Due::Renewed(lease) if job.requeue_at().is_never() || was_leased && lease.is_some() => retry,
             // The later of the two: a delayed job keeps its delay.
-            Due::Renewed(_) => retry.max(job.requeue_at),
+            Due::Renewed(_) => retry.max(job.requeue_at()),
             Due::In(span) | Due::HeldBack(span) | Due::HandOff(span) | Due::Dequeued(Some(span)) => {
                 now + span
             }
             // A restart finds the job due, and looks at the pause again.
             Due::Suspended => now,
-            Due::Dequeued(None) => job.requeue_at,
+            Due::Dequeued(None) => job.requeue_at(),
         };
+        job.set_requeue_at(at);
         self.wake_in_time(index);
     }
 
@@ -107,7 +108,7 @@ impl Store {
     /// A wheel entry that is too early stays: looking in vain once per retry period saves moving the entry at every delivery.
     #[inline]
     pub(crate) fn wake_by(&mut self, index: JobIndex, at: UnixMillis) {
-        if at < self.jobs[index].awake_at {
+        if at < self.jobs[index].awake_at() {
             self.wheel.set(&mut self.jobs, index, at);
         }
     }
@@ -118,23 +119,23 @@ impl Store {
 pub(crate) fn next_awake(job: &Job) -> UnixMillis {
     let act_at = match job.phase {
         Phase::Queued | Phase::Suspended => UnixMillis::NEVER,
-        Phase::Replicating | Phase::Ended => job.requeue_at,
-        _ if job.is_owned() => job.requeue_at,
+        Phase::Replicating | Phase::Ended => job.requeue_at(),
+        _ if job.is_owned() => job.requeue_at(),
         _ => UnixMillis::NEVER,
     };
-    job.expires_at.min(act_at)
+    job.expires_at().min(act_at)
 }
 
 /// How long until the job is queued (again), if ever. For a waiting job, whose due time is not watched, the time renews itself
 /// every retry period.
 pub(crate) fn time_to_requeue(job: &Job, now: UnixMillis) -> Option<Millis> {
-    if job.requeue_at.is_never() || job.phase == Phase::Ended {
+    if job.requeue_at().is_never() || job.phase == Phase::Ended {
         return None;
     }
     let is_waiting = job.phase != Phase::Replicating && (job.stage() == Stage::Waiting || !job.is_owned());
-    if job.requeue_at > now || !is_waiting {
-        return Some(job.requeue_at.since(now));
+    if job.requeue_at() > now || !is_waiting {
+        return Some(job.requeue_at().since(now));
     }
-    let period = job.retry.millis().0.max(1);
-    Some(Millis(period - now.since(job.requeue_at).0 % period))
+    let period = job.retry().millis().0.max(1);
+    Some(Millis(period - now.since(job.requeue_at()).0 % period))
 }

@@ -36,7 +36,7 @@ impl Store {
     pub(crate) fn revise_end(&mut self, id: JobId, why: EndReason) {
         match self.jobs.find(&id) {
             Some(index) => {
-                self.jobs[index].set_end_reason(Some(why));
+                self.jobs.edit(index).set_end_reason(Some(why));
                 if why == EndReason::Acknowledged {
                     self.jobs[index].flags.insert(JobFlags::DONE);
                 }
@@ -98,7 +98,7 @@ impl Store {
         }
         self.set_state(index, Phase::Ended);
         self.reset_confirmations(index);
-        let job = &mut self.jobs[index];
+        let mut job = self.jobs.edit(index);
         job.flags.set_tries(0);
         job.flags.remove(JobFlags::NUMBERED);
         job.set_end_reason(why);
@@ -106,7 +106,7 @@ impl Store {
             job.flags.insert(JobFlags::DONE);
         }
         // Whoever needs confirmations of it says when to ask again.
-        job.requeue_at = UnixMillis::NEVER;
+        job.set_requeue_at(UnixMillis::NEVER);
         if job.is_shared() {
             self.replace_body(index, JobBody::copied(b""));
         }

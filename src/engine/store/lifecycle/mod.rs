@@ -22,6 +22,7 @@ pub(crate) mod restore;
 
 use super::Store;
 use super::job::{Job, JobFlags};
+use super::job_fields::JobMut;
 use super::journal::Change;
 use super::phase::Phase;
 use super::queue::Queue;
@@ -36,12 +37,12 @@ impl Store {
     /// Puts a job into its queue, unless another node owns it, or it is there already, is acknowledged, or may be delivered only once and
     /// was. True if it was queued. Whether the queue is paused in input is the caller's question.
     pub(crate) fn queue(&mut self, index: JobIndex, cause: Cause) -> bool {
-        let job = &mut self.jobs[index];
-        if !may_be_queued(job) {
+        let mut job = self.jobs.edit(index);
+        if !may_be_queued(&job) {
             return self.report_parked(index);
         }
         let announced = job.flags.contains(JobFlags::ANNOUNCED);
-        let (counts, name) = (count_queueing(job, cause), job.queue);
+        let (counts, name) = (count_queueing(&mut job, cause), job.queue);
         let is_first = !announced && matches!(cause, Cause::Timer | Cause::Released);
         if self.enter_queue(index, if is_first { Cause::First } else { cause }) {
             self.ready.push(name);
@@ -69,11 +70,11 @@ impl Store {
     /// A worker could not do the job: no node queues it before `pause` is over. False if it is held back already, or could
     /// not be queued anyway.
     pub(crate) fn hold_back(&mut self, index: JobIndex, cause: Cause, pause: Millis) -> bool {
-        let job = &mut self.jobs[index];
-        if !may_be_queued(job) || job.phase.is_held() {
+        let mut job = self.jobs.edit(index);
+        if !may_be_queued(&job) || job.phase.is_held() {
             return false;
         }
-        let counts = count_queueing(job, cause);
+        let counts = count_queueing(&mut job, cause);
         self.clear_progress(index);
         self.mark_changed(index, Change::Standing);
         self.set_due(index, Due::HeldBack(pause));
@@ -150,7 +151,7 @@ impl Store {
     /// The one place where the phase of a job changes.
     #[inline(always)]
     pub(super) fn set_phase(&mut self, index: JobIndex, phase: Phase) {
-        let job = &mut self.jobs[index];
+        let mut job = self.jobs.edit(index);
         let (before, name) = (std::mem::replace(&mut job.phase, phase), job.queue);
         self.in_phase[before as usize] -= 1;
         self.in_phase[phase as usize] += 1;
@@ -178,9 +179,12 @@ impl Store {
 
     /// A job is due while its queue is paused for input. It counts as queued again now, and enters the queue after the pause.
     pub(crate) fn suspend(&mut self, index: JobIndex, cause: Cause) {
-        let job = &mut self.jobs[index];
-        let counts =
-            if job.flags.contains(JobFlags::ANNOUNCED) { count_queueing(job, cause) } else { Counts::NONE };
+        let mut job = self.jobs.edit(index);
+        let counts = if job.flags.contains(JobFlags::ANNOUNCED) {
+            count_queueing(&mut job, cause)
+        } else {
+            Counts::NONE
+        };
         self.clear_progress(index);
         self.set_due(index, Due::Suspended);
         self.mark_changed(index, Change::Standing);
@@ -226,7 +230,8 @@ impl Store {
         extras.remove(PREPARED);
         extras.set(COMMITTED, b"");
         self.set_phase(index, Phase::at_rest(&extras));
-        self.jobs[index].additional_deliveries = 0;
+        let mut job = self.jobs.edit(index);
+        job.set_counters(job.nacks(), 0);
         self.jobs.set_extras(index, extras);
         self.mark_changed(index, Change::New);
     }
@@ -260,15 +265,16 @@ fn may_be_queued(job: &Job) -> bool {
 }
 
 /// The first queueing is what everybody expects; later ones count.
-fn count_queueing(job: &mut Job, cause: Cause) -> Counts {
+#[inline(always)]
+fn count_queueing(job: &mut JobMut<'_>, cause: Cause) -> Counts {
     let announced = job.flags.contains(JobFlags::ANNOUNCED);
     job.flags.insert(JobFlags::ANNOUNCED);
     if cause == Cause::Nack {
-        job.nacks = job.nacks.saturating_add(1);
+        job.count(1, 0);
         return Counts::NACK;
     }
     if announced && !matches!(cause, Cause::Released | Cause::First) {
-        job.additional_deliveries = job.additional_deliveries.saturating_add(1);
+        job.count(0, 1);
         return Counts::DELIVERY;
     }
     Counts::NONE

@@ -11,6 +11,7 @@ use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::{Job, JobFlags};
+use crate::engine::store::job_fields::JobMut;
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::Queue;
@@ -18,17 +19,9 @@ use crate::types::extras::PREPARED;
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{EndReason, NodeIndex, NodeSet, UnixMillis};
 
-/// The part of the record that a job does not have anyway.
+/// The stage of a replica in the low bits, and the flags below. Owner, term and step are in the job's profile.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OwnerFields {
-    term: u32,
-    /// Of a job that has ended: the code of the reason.
-    step: u16,
-    /// The owner's row, or `UNKNOWN`.
-    owner: u8,
-    /// The stage of a replica in the low bits, and the flags below.
-    bits: u8,
-}
+pub(crate) struct OwnerBits(u8);
 
 const MYSELF: u8 = NodeIndex::MYSELF.0 as u8;
 const UNKNOWN: u8 = u8::MAX;
@@ -51,22 +44,34 @@ pub(crate) enum Todo {
     Bid = 128,
 }
 
-impl OwnerFields {
-    /// This node has created the job.
-    pub(in crate::engine::store) const FIRST: OwnerFields =
-        OwnerFields { term: 0, step: 0, owner: MYSELF, bits: 0 };
+/// The owner as a profile has it: its row, or `UNKNOWN`.
+#[inline(always)]
+pub(in crate::engine::store) fn owner_code(owner: Option<NodeIndex>) -> u8 {
+    owner.map_or(UNKNOWN, |node| node.0 as u8)
+}
+
+impl OwnerBits {
+    pub(in crate::engine::store) const NONE: OwnerBits = OwnerBits(0);
 
     fn set(&mut self, bit: u8, is_set: bool) {
-        self.bits = if is_set { self.bits | bit } else { self.bits & !bit };
-    }
-
-    fn set_owner(&mut self, owner: Option<NodeIndex>, announces: bool) {
-        self.owner = owner.map_or(UNKNOWN, |node| node.0 as u8);
-        self.set(ANNOUNCES, announces);
+        self.0 = if is_set { self.0 | bit } else { self.0 & !bit };
     }
 
     fn set_stage(&mut self, stage: Stage) {
-        self.bits = self.bits & !STAGE | stage as u8;
+        self.0 = self.0 & !STAGE | stage as u8;
+    }
+}
+
+impl JobMut<'_> {
+    #[inline]
+    fn set_owner(&mut self, owner: Option<NodeIndex>, announces: bool) {
+        self.set_owner_code(owner_code(owner));
+        self.ownership.set(ANNOUNCES, announces);
+    }
+
+    #[inline]
+    pub(in crate::engine::store) fn set_end_reason(&mut self, reason: Option<EndReason>) {
+        self.set_version(self.term(), EndReason::code(reason).into());
     }
 }
 
@@ -74,28 +79,28 @@ impl Job {
     /// Whether this node may queue and deliver the job.
     #[inline]
     pub(crate) fn is_owned(&self) -> bool {
-        self.ownership.owner == MYSELF && !self.is_contested()
+        self.profile.owner == MYSELF && !self.is_contested()
     }
 
     /// The node that the record names.
     #[inline]
     pub(crate) fn owner(&self) -> Option<NodeIndex> {
-        (self.ownership.owner != UNKNOWN).then_some(NodeIndex(self.ownership.owner.into()))
+        (self.profile.owner != UNKNOWN).then_some(NodeIndex(self.profile.owner.into()))
     }
 
     #[inline]
     pub(crate) fn is_contested(&self) -> bool {
-        self.ownership.bits & CONTESTED != 0
+        self.ownership.0 & CONTESTED != 0
     }
 
     /// Whether the record of a replica comes from the ownership protocol, and not from a legacy node's timers.
     #[inline]
     pub(crate) fn has_announcing_owner(&self) -> bool {
-        self.ownership.bits & ANNOUNCES != 0
+        self.ownership.0 & ANNOUNCES != 0
     }
 
     pub(crate) fn term(&self) -> u32 {
-        self.ownership.term
+        self.profile.term
     }
 
     /// Whether this node has handed an at-most-once job over, and keeps the record only until the new owner confirms that.
@@ -105,13 +110,13 @@ impl Job {
 
     /// Of a job for a topic: whether it was taken from an owner that may have made its bound jobs. It has no other use for `nacks`.
     pub(crate) fn may_have_fanned_out(&self) -> bool {
-        self.nacks > 0
+        self.nacks() > 0
     }
 
     /// When a waiting job went to another node's queue, if that node has said nothing of it since.
     pub(crate) fn transferred_at(&self) -> Option<UnixMillis> {
-        let is_transferred = self.ownership.term > 0 && self.ownership.step == 0 && !self.is_at_most_once();
-        (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at - self.patience())
+        let is_transferred = self.term() > 0 && self.step() == 0 && !self.is_at_most_once();
+        (is_transferred && self.stage() == Stage::Waiting).then(|| self.requeue_at() - self.patience())
     }
 
     /// What a job that is not over waits for at its owner.
@@ -119,7 +124,7 @@ impl Job {
         match self.phase {
             // Whatever the record says: other nodes take any other stage for proof of a commit.
             Phase::Prepared => Stage::Prepared,
-            _ if !self.is_owned() => Stage::from_number(self.ownership.bits & STAGE),
+            _ if !self.is_owned() => Stage::from_number(self.ownership.0 & STAGE),
             Phase::Queued | Phase::Replicating | Phase::Ended => Stage::Waiting,
             // It has left its queue for another node's.
             Phase::Delayed if self.flags.contains(JobFlags::HANDED_ON) => Stage::Waiting,
@@ -135,25 +140,20 @@ impl Job {
     #[inline]
     pub(crate) fn end_reason(&self) -> Option<EndReason> {
         debug_assert_eq!(self.phase, Phase::Ended);
-        EndReason::from_code(self.ownership.step as u8)
-    }
-
-    #[inline]
-    pub(in crate::engine::store) fn set_end_reason(&mut self, reason: Option<EndReason>) {
-        self.ownership.step = EndReason::code(reason).into();
+        EndReason::from_code(self.step() as u8)
     }
 
     /// Notes or clears a task. Returns whether it was noted before.
     #[inline]
     pub(crate) fn set_todo(&mut self, todo: Todo, is_set: bool) -> bool {
-        let was_set = self.ownership.bits & todo as u8 != 0;
+        let was_set = self.ownership.0 & todo as u8 != 0;
         self.ownership.set(todo as u8, is_set);
         was_set
     }
 
     /// All nodes whose rows the job refers to.
     pub(crate) fn named_nodes(&self) -> NodeSet {
-        self.replicas.named().union(self.owner().map_or(NodeSet::EMPTY, NodeSet::only))
+        self.replicas().named().union(self.owner().map_or(NodeSet::EMPTY, NodeSet::only))
     }
 }
 
@@ -161,7 +161,7 @@ impl Store {
     /// The record as other nodes are told it. What a legacy node does has no version.
     pub(crate) fn ownership_of(&self, index: JobIndex) -> Ownership {
         let job = &self.jobs[index];
-        let OwnerFields { term, step, owner, .. } = job.ownership;
+        let (term, step, owner) = (job.term(), job.step(), job.profile.owner);
         let version = match job.owner() {
             _ if owner != MYSELF && !job.has_announcing_owner() => {
                 Version { term: 0, owner: Version::UNKNOWN_OWNER, step: 0 }
@@ -174,9 +174,15 @@ impl Store {
         };
         let (stage, due) = match job.phase {
             Phase::Replicating => (self.first_stage(index), job.end_of_delay(self.rt.now)),
-            _ => (job.stage(), job.requeue_at),
+            _ => (job.stage(), job.requeue_at()),
         };
-        Ownership { version, stage, due, nacks: job.nacks, additional_deliveries: job.additional_deliveries }
+        Ownership {
+            version,
+            stage,
+            due,
+            nacks: job.nacks(),
+            additional_deliveries: job.additional_deliveries(),
+        }
     }
 
     /// The stage in which a job begins.
@@ -185,7 +191,7 @@ impl Store {
         let job = &self.jobs[index];
         if job.has_extras() && self.jobs.extras(job).get(PREPARED).is_some() {
             Stage::Prepared
-        } else if job.delay.is_zero() {
+        } else if job.delay().is_zero() {
             Stage::Waiting
         } else {
             Stage::Delayed
@@ -195,11 +201,11 @@ impl Store {
     /// The owner has changed the job, so its next record is later than all before.
     #[inline]
     pub(crate) fn next_step(&mut self, index: JobIndex) {
-        let fields = &mut self.jobs[index].ownership;
-        if fields.step < u16::MAX - 1 {
-            fields.step += 1;
+        let mut job = self.jobs.edit(index);
+        if job.step() < u16::MAX - 1 {
+            job.set_version(job.term(), job.step() + 1);
         } else {
-            (fields.term, fields.step) = (fields.term.saturating_add(1), 1);
+            job.set_version(job.term().saturating_add(1), 1);
             self.mark_changed(index, Change::Owner);
         }
     }
@@ -219,10 +225,11 @@ impl Store {
     #[inline]
     pub(crate) fn begin_as_replica(&mut self, index: JobIndex, owner: Option<NodeIndex>, announces: bool) {
         let (stage, now) = (self.first_stage(index), self.rt.now);
-        let job = &mut self.jobs[index];
-        job.ownership.set_owner(owner, announces);
+        let mut job = self.jobs.edit(index);
+        job.set_owner(owner, announces);
         job.flags.insert(JobFlags::ANNOUNCED);
-        note_stage(job, stage, now + job.delay.millis(), now);
+        let due = now + job.delay().millis();
+        note_stage(&mut job, stage, due, now);
         self.wake_in_time(index);
     }
 
@@ -231,17 +238,15 @@ impl Store {
         let Version { term, owner, step } = record.version;
         let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));
         let stage = self.step_down(index, record.stage);
-        let (job, now) = (&mut self.jobs[index], self.rt.now);
-        let is_contested =
-            record.version.leaves_contested(self.nodes.me(), job.is_contested(), job.ownership.term);
-        (job.ownership.term, job.ownership.step) = (term, step);
-        job.ownership.set_owner(owner, true);
+        let (mut job, now) = (self.jobs.edit(index), self.rt.now);
+        let is_contested = record.version.leaves_contested(self.nodes.me(), job.is_contested(), job.term());
+        job.set_version(term, step);
+        job.set_owner(owner, true);
         job.ownership.set(CONTESTED, is_contested);
-        note_stage(job, stage, record.due, now);
-        job.nacks = job.nacks.max(record.nacks);
+        note_stage(&mut job, stage, record.due, now);
         // The token of a running attempt stays valid, whatever a rival owner has counted.
-        let counted = if stage == Stage::Leased { 0 } else { job.additional_deliveries };
-        job.additional_deliveries = counted.max(record.additional_deliveries);
+        let counted = if stage == Stage::Leased { 0 } else { job.additional_deliveries() };
+        job.set_counters(job.nacks().max(record.nacks), counted.max(record.additional_deliveries));
     }
 
     /// A legacy node has the job. A transfer that was issued before is void.
@@ -252,20 +257,20 @@ impl Store {
         stage: Stage,
         due: UnixMillis,
     ) {
-        let job = &mut self.jobs[index];
+        let mut job = self.jobs.edit(index);
         let is_replica = job.phase == Phase::Standby && job.is_contested() && !job.has_announcing_owner();
         // It repeats itself at each retry time, which needs no record in the file.
         if is_replica && stage == Stage::Waiting && (job.owner(), job.stage()) == (owner, stage) {
             job.set_todo(Todo::Bid, false);
-            job.requeue_at = due;
+            job.set_requeue_at(due);
             return;
         }
         let stage = self.step_down(index, stage);
-        let job = &mut self.jobs[index];
-        job.ownership.set_owner(owner, false);
+        let mut job = self.jobs.edit(index);
+        job.set_owner(owner, false);
         job.ownership.set(CONTESTED, true);
         job.ownership.set_stage(stage);
-        job.requeue_at = due;
+        job.set_requeue_at(due);
     }
 
     /// Makes a replica of a job. Any stage but `Prepared` proves its commit. Returns the stage that agrees with its extras.
@@ -299,10 +304,10 @@ impl Store {
     pub(crate) fn issue_term(&mut self, index: JobIndex, to: NodeIndex, stage: Stage, due: UnixMillis) {
         let (stage, announces, now) =
             (self.step_down(index, stage), self.nodes.current().contains(to), self.rt.now);
-        let job = &mut self.jobs[index];
-        (job.ownership.term, job.ownership.step) = (job.ownership.term.saturating_add(1), 0);
-        job.ownership.set_owner(Some(to), announces);
-        note_stage(job, stage, due, now);
+        let mut job = self.jobs.edit(index);
+        job.set_version(job.term().saturating_add(1), 0);
+        job.set_owner(Some(to), announces);
+        note_stage(&mut job, stage, due, now);
         if job.is_at_most_once() {
             job.flags.insert(JobFlags::HANDED_ON);
         }
@@ -310,13 +315,13 @@ impl Store {
 
     /// This node becomes the owner in a term, and goes on with the job from this stage. The caller announces that if need be.
     pub(crate) fn assume_ownership(&mut self, index: JobIndex, term: u32, stage: Stage) {
-        let job = &mut self.jobs[index];
-        (job.ownership.term, job.ownership.step) = (term, 1);
-        job.ownership.set_owner(Some(NodeIndex::MYSELF), false);
+        let mut job = self.jobs.edit(index);
+        job.set_version(term, 1);
+        job.set_owner(Some(NodeIndex::MYSELF), false);
         job.ownership.set(CONTESTED, false);
         job.set_todo(Todo::Bid, false);
         job.flags.remove(JobFlags::HANDED_ON);
-        let (due, is_parked) = (job.requeue_at, job.phase.is_parked());
+        let (due, is_parked) = (job.requeue_at(), job.phase.is_parked());
         let left = due.since(self.rt.now);
         if is_parked || matches!(stage, Stage::Waiting | Stage::Delayed) {
             job.flags.remove(JobFlags::ANNOUNCED);
@@ -340,8 +345,8 @@ impl Store {
 
     /// A job that this node is about to own is due at this time, if not before.
     pub(crate) fn bring_forward(&mut self, index: JobIndex, due: UnixMillis) {
-        let job = &mut self.jobs[index];
-        job.requeue_at = job.requeue_at.min(due);
+        let mut job = self.jobs.edit(index);
+        job.set_requeue_at(job.requeue_at().min(due));
     }
 
     /// A lease has come to this node without a permit. If its queue has a limit, the coordinator is to count it.
@@ -362,8 +367,7 @@ impl Store {
 
     /// The owner keeps the job against a record of this term.
     pub(crate) fn reassert(&mut self, index: JobIndex, term: u32) {
-        let fields = &mut self.jobs[index].ownership;
-        (fields.term, fields.step) = (term, 0);
+        self.jobs.edit(index).set_version(term, 0);
         self.mark_changed(index, Change::Owner);
         self.announce(index, Counts::NONE);
     }
@@ -376,21 +380,21 @@ impl Store {
     /// This node may be the owner, but must bid before it goes on from this stage.
     pub(crate) fn doubt_ownership(&mut self, index: JobIndex, stage: Stage, due: UnixMillis) {
         let (stage, now) = (self.step_down(index, stage), self.rt.now);
-        let job = &mut self.jobs[index];
-        job.ownership.set_owner(Some(NodeIndex::MYSELF), true);
+        let mut job = self.jobs.edit(index);
+        job.set_owner(Some(NodeIndex::MYSELF), true);
         job.ownership.set(CONTESTED, true);
-        note_stage(job, stage, due, now);
+        note_stage(&mut job, stage, due, now);
         self.wake_in_time(index);
     }
 
     /// The owner of a replica has it no more, or is forgotten.
     pub(crate) fn forget_owner(&mut self, index: JobIndex) {
-        self.jobs[index].ownership.owner = UNKNOWN;
+        self.jobs.edit(index).set_owner_code(UNKNOWN);
     }
 
     /// The record for the append-only file. Unless `is_forced`, there is none where the job's own record implies it.
     pub(in crate::engine::store) fn owner_record(&self, job: &Job, is_forced: bool) -> Option<OwnerRecord> {
-        let OwnerFields { term, step, .. } = job.ownership;
+        let (term, step) = (job.term(), job.step());
         let owner = job.owner().map_or(Version::UNKNOWN_OWNER, |node| self.nodes.id(node));
         let (stage, is_implied) = match job.phase {
             Phase::Ended => (step as u8, job.end_reason().is_none_or(|why| why == EndReason::Acknowledged)),
@@ -419,9 +423,9 @@ impl Store {
     ) {
         let job = &self.jobs[index];
         if is_owned {
-            let fields = &mut self.jobs[index].ownership;
-            fields.set_owner(Some(NodeIndex::MYSELF), false);
-            fields.set(CONTESTED, false);
+            let mut job = self.jobs.edit(index);
+            job.set_owner(Some(NodeIndex::MYSELF), false);
+            job.ownership.set(CONTESTED, false);
         } else if job.is_owned() {
             let mut others = job.holders().without(NodeSet::only(NodeIndex::MYSELF)).iter();
             let creator = others.find(|node| announces && job.id.is_from(&self.nodes.id(*node)));
@@ -430,10 +434,10 @@ impl Store {
                 stage if announces => stage,
                 _ => Stage::Dequeued,
             };
-            let fields = &mut self.jobs[index].ownership;
-            fields.set_owner(creator, announces);
-            fields.set(CONTESTED, true);
-            fields.set_stage(stage);
+            let mut job = self.jobs.edit(index);
+            job.set_owner(creator, announces);
+            job.ownership.set(CONTESTED, true);
+            job.ownership.set_stage(stage);
         }
     }
 
@@ -441,14 +445,14 @@ impl Store {
     pub(crate) fn restore_owner(&mut self, record: &OwnerRecord) {
         let Some(index) = self.jobs.find(&record.id) else { return };
         if self.jobs[index].phase == Phase::Ended {
-            return self.jobs[index].set_end_reason(EndReason::from_code(record.stage));
+            return self.jobs.edit(index).set_end_reason(EndReason::from_code(record.stage));
         }
         let Version { term, owner, step } = record.version;
         let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));
-        let job = &mut self.jobs[index];
-        (job.ownership.term, job.ownership.step) = (term, step);
+        let mut job = self.jobs.edit(index);
+        job.set_version(term, step);
         if job.is_shared() && (owner != Some(NodeIndex::MYSELF) || !job.is_owned()) {
-            job.ownership.set_owner(owner, record.announces);
+            job.set_owner(owner, record.announces);
             job.ownership.set(CONTESTED, true);
             job.ownership.set_stage(Stage::from_number(record.stage));
             job.flags.remove(JobFlags::HANDED_ON);
@@ -460,18 +464,20 @@ impl Store {
 
     /// After a start: the file has the last word about this node's term, but another holder may have begun a later one.
     pub(in crate::engine::store) fn doubt_restored(&mut self, index: JobIndex, stage: Stage) {
-        self.doubt_ownership(index, stage, self.jobs[index].requeue_at);
-        self.jobs[index].ownership.step = u16::MAX;
+        self.doubt_ownership(index, stage, self.jobs[index].requeue_at());
+        let mut job = self.jobs.edit(index);
+        job.set_version(job.term(), u16::MAX);
     }
 }
 
 /// A waiting replica has no due time of its own: it notes when it will have heard nothing for its retry time.
-#[inline]
-fn note_stage(job: &mut Job, stage: Stage, due: UnixMillis, now: UnixMillis) {
+#[inline(always)]
+fn note_stage(job: &mut JobMut<'_>, stage: Stage, due: UnixMillis, now: UnixMillis) {
     job.ownership.set_stage(stage);
-    job.requeue_at = match stage {
+    let at = match stage {
         Stage::Waiting if job.is_at_most_once() => UnixMillis::NEVER,
         Stage::Waiting => now + job.patience(),
         _ => due,
     };
+    job.set_requeue_at(at);
 }

@@ -13,10 +13,9 @@ use crate::types::UnixMillis;
 impl Store {
     /// A later record tells where a job, which is not done, was in its life.
     pub(crate) fn restore_place(&mut self, index: JobIndex, standing: &Standing) {
-        let job = &mut self.jobs[index];
-        job.requeue_at = standing.requeue_at;
-        job.nacks = standing.nacks;
-        job.additional_deliveries = standing.additional_deliveries;
+        let mut job = self.jobs.edit(index);
+        job.set_requeue_at(standing.requeue_at);
+        job.set_counters(standing.nacks, standing.additional_deliveries);
         self.restore_flags(index, standing.flags, standing.queued);
     }
 
@@ -36,7 +35,7 @@ impl Store {
             || !job.is_shared()
             || job.flags.contains(JobFlags::DELIVERED)
             || !job.flags.contains(JobFlags::ANNOUNCED)
-            || job.is_at_most_once() && !job.requeue_at.is_never();
+            || job.is_at_most_once() && !job.requeue_at().is_never();
         self.set_phase(index, phase);
         self.restore_role(index, is_owned, bits & JobFlags::FOLLOWS_IN_FILES != 0);
     }
@@ -45,8 +44,8 @@ impl Store {
     pub(crate) fn restore_done(&mut self, index: JobIndex) {
         self.release_parked(index);
         self.set_state(index, Phase::Ended);
-        self.jobs[index].set_end_reason(None);
-        if self.jobs[index].body.spilled().is_some() || self.has_begun_to_spill() {
+        self.jobs.edit(index).set_end_reason(None);
+        if self.jobs[index].body().spilled().is_some() || self.has_begun_to_spill() {
             // Its segment may be gone, and the body of an ended job does not spill.
             self.replace_body(index, JobBody::copied(b""));
         }
@@ -59,8 +58,8 @@ impl Store {
 
     /// All records have come: a job that is not queued goes on to wait, until `due`.
     pub(crate) fn resume(&mut self, index: JobIndex, due: UnixMillis) {
-        let job = &mut self.jobs[index];
-        job.requeue_at = due;
+        let mut job = self.jobs.edit(index);
+        job.set_requeue_at(due);
         let phase = match job.phase {
             Phase::Ended | Phase::Prepared | Phase::AwaitingFanOut => job.phase,
             _ if !job.is_owned() => Phase::Standby,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
-use crate::engine::api::body::JobBody;
+use crate::engine::api::body::{BodyView, JobBody};
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::{SharedBlocks, block_bytes};
@@ -64,10 +64,10 @@ impl SeenBodies {
 impl Store {
     /// Gives a job that is accounted for another body.
     pub(crate) fn replace_body(&mut self, index: JobIndex, body: JobBody) {
-        let job = &mut self.jobs[index];
-        self.memory.sub_job(job);
-        job.body = body;
-        self.memory.add_job(job);
+        let mut job = self.jobs.edit(index);
+        self.memory.sub_job(&job);
+        job.set_body(body);
+        self.memory.add_job(&job);
     }
 
     /// A copy that a peer has sent shares its body with a recent one, if they are equal.
@@ -91,7 +91,7 @@ impl Store {
 
     #[cold]
     fn share_equal_body(&mut self, index: JobIndex) {
-        let Ok(bytes) = self.jobs[index].body.bytes() else { return };
+        let Ok(bytes) = self.jobs[index].body().bytes() else { return };
         if self.jobs.extras_at(index).get(KEY).is_some() {
             return;
         }
@@ -101,11 +101,11 @@ impl Store {
             return seen.jobs.insert(Seen { hash, job: index });
         };
         let other = std::mem::replace(&mut entry.job, index);
-        let is_equal = |job: &&Job| other != index && job.body.bytes() == Ok(bytes);
-        let body = match self.jobs.get(other).filter(is_equal).map(|job| &job.body) {
+        let is_equal = |job: &&Job| other != index && job.body().bytes() == Ok(bytes);
+        let body = match self.jobs.get(other).filter(is_equal).map(|job| job.body()) {
             None => return,
-            Some(JobBody::Small(bytes)) => JobBody::Shared(Arc::new(bytes.to_vec())),
-            Some(shared) => shared.clone(),
+            Some(BodyView::Small(bytes)) => JobBody::Shared(Arc::new(bytes.to_vec())),
+            Some(shared) => shared.into(),
         };
         self.replace_body(other, body.clone());
         self.replace_body(index, body);
@@ -115,5 +115,5 @@ impl Store {
 /// The ID of a derived job tells the longest time to live.
 #[inline]
 pub(super) fn may_be_derived(job: &Job) -> bool {
-    job.id.ttl_minutes() | 1 == u16::MAX && job.body.len() >= SHARED_FROM
+    job.id.ttl_minutes() | 1 == u16::MAX && job.body().len() >= SHARED_FROM
 }

@@ -38,7 +38,7 @@ impl Store {
             has_targets |= tag == TARGETS;
         }
         // What follows from a job with a spilled body gets its reference.
-        let (mut bytes, body) = (0, job.body.bytes().map_or(0, <[u8]>::len));
+        let (mut bytes, body) = (0, job.body().bytes().map_or(0, <[u8]>::len));
         if has_outcome {
             let retains_body = self.policy(job.queue).keep_body;
             // A retained body is a copy, also of a body that other jobs share.
@@ -46,7 +46,7 @@ impl Store {
             let copied = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(copied));
         }
-        if has_targets && (!job.delay.is_zero() || job.phase == Phase::Prepared) {
+        if has_targets && (!job.delay().is_zero() || job.phase == Phase::Prepared) {
             bytes += self.fan_out_bytes(extras, body);
         } else if has_targets {
             // It waits only for its replicas, so the policies of the bound queues are not worth looking up.
@@ -115,7 +115,7 @@ impl Store {
         }
         let (job, extras) = (&self.jobs[source], self.jobs.extras_at(source));
         let (body, record) =
-            (job.body.bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
+            (job.body().bytes().map_or(0, <[u8]>::len), Job::FIXED_BYTES + inherited_bytes(extras));
         if !self.disk.allows_successor(self.logged_by_fan_out(topic, source)) {
             return Err(Refusal::DiskLow);
         }

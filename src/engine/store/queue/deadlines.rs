@@ -40,5 +40,5 @@ impl Deadlines {
 }
 
 fn key(jobs: &JobTable, job: JobIndex) -> Key {
-    (priority_of(jobs, job), jobs[job].expires_at, jobs[job].ctime, job)
+    (priority_of(jobs, job), jobs[job].expires_at(), jobs[job].ctime, job)
 }

@@ -303,7 +303,7 @@ impl Discipline {
         if !room.counts_bytes() {
             return Vec::new();
         }
-        let size = |job: JobIndex| jobs[job].body.len() as u64;
+        let size = |job: JobIndex| jobs[job].body().len() as u64;
         let is_oversized = |job: JobIndex| room.is_exceeded(1, size(job));
         let mut misfits: Vec<JobIndex> = arrivals.iter().copied().filter(|job| is_oversized(*job)).collect();
         let mut len = (self.len - misfits.len()) as u64;
@@ -338,7 +338,7 @@ impl Discipline {
             deadlines.insert(jobs, job);
         }
         if self.rules.room.counts_bytes() {
-            self.bytes += jobs[job].body.len() as u64;
+            self.bytes += jobs[job].body().len() as u64;
             if self.has_excess() {
                 self.arrivals.insert(job);
             } else {
@@ -406,7 +406,7 @@ impl Discipline {
             deadlines.remove(jobs, job);
         }
         if self.rules.room.counts_bytes() {
-            self.bytes -= jobs[job].body.len() as u64;
+            self.bytes -= jobs[job].body().len() as u64;
             self.arrivals.remove(&job);
         }
         self.tolerated = (self.tolerated.0.min(self.len as u64), self.tolerated.1.min(self.bytes));
@@ -511,7 +511,7 @@ impl Discipline {
     }
 
     fn bytes_of_all(&self, jobs: &JobTable) -> u64 {
-        self.lanes().flat_map(|lanes| lanes.iter(jobs)).map(|job| jobs[job].body.len() as u64).sum()
+        self.lanes().flat_map(|lanes| lanes.iter(jobs)).map(|job| jobs[job].body().len() as u64).sum()
     }
 
     /// Recounts everything.
@@ -555,9 +555,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::engine::api::body::JobBody;
     use crate::engine::api::policy::Policy;
     use crate::engine::store::job::Job;
-    use crate::engine::store::job::tests::sample;
+    use crate::engine::store::job::tests::{plain, sample};
+    use crate::engine::store::job_fields::NewJob;
     use crate::engine::store::policy::map::QueuePolicy;
     use crate::engine::store::queue::Queue;
     use crate::engine::store::queue::capacity::Capacity;
@@ -681,11 +683,11 @@ mod tests {
                 (max_length > 0 && len > max_length as usize) || (max_bytes > 0 && bytes as u64 > max_bytes)
             };
             for (number, (priority, at, len)) in pushes.into_iter().enumerate() {
-                let bytes: usize = queue.iter(&jobs).map(|job| jobs[job].body.len()).sum();
+                let bytes: usize = queue.iter(&jobs).map(|job| jobs[job].body().len()).sum();
                 // One more byte would be too much.
                 let is_full = is_more(model.len() + 1, bytes + 1);
                 prop_assert_eq!(Capacity::of(&queue.policy).is_full(queue.len() as u64, queue.bytes()), is_full);
-                let job = Job { body: crate::engine::api::body::JobBody::copied(&vec![b'x'; len]), ..sample(number as u32, at) };
+                let job = NewJob { body: JobBody::copied(&vec![b'x'; len]), ..plain(number as u32, at) }.alone();
                 let job = add(&mut jobs, job, priority);
                 model.push((priority, at, jobs[job].id));
                 let has_excess = queue.push(&mut jobs, job, NOW);

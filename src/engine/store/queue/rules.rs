@@ -77,7 +77,7 @@ impl Rules {
         let by_age = match self {
             // That a job becomes more urgent while it waits is the same as that an urgent one counts as older.
             Rules { aging: Millis(aging @ 1..), order: QueueOrder::Fifo, .. } => {
-                (job.ctime.millis() + job.delay.millis()).0 as i64 - priority * aging as i64
+                (job.ctime.millis() + job.delay().millis()).0 as i64 - priority * aging as i64
             }
             _ => 0,
         };

@@ -82,9 +82,9 @@ impl Store {
 
     /// A job's body as filters see it. `None` until it has been fetched.
     pub(crate) fn body_for_filters<'a>(&'a self, job: &'a Job) -> Option<Result<JsonBody<'a>, ReadFailure>> {
-        let bytes = match job.body.bytes() {
+        let bytes = match job.body().bytes() {
             Ok(bytes) => bytes,
-            Err(_) if job.body.len() > JsonBody::MAX_LEN => b"",
+            Err(_) if job.body().len() > JsonBody::MAX_LEN => b"",
             Err(at) => {
                 let read = self.spiller.for_filters.get(&job.id, at)?;
                 if let Some(failure) = read.failure() {
@@ -137,7 +137,7 @@ impl Store {
                 end.get_or_insert(u64::from(index.0));
                 missing.push(index);
             }
-            bytes += cost(job.body.len());
+            bytes += cost(job.body().len());
             end.is_none() || bytes < FETCHED_AT_ONCE
         });
         self.want_bodies(missing);
@@ -179,12 +179,12 @@ impl Store {
         }
         let (mut reads, mut bytes) = (BTreeMap::new(), 0);
         for job in wanted.iter().filter_map(|id| self.jobs.find(id)).map(|index| &self.jobs[index]) {
-            if let Some(at) = job.body.spilled().filter(|_| job.body.len() <= JsonBody::MAX_LEN)
+            if let Some(at) = job.body().spilled().filter(|_| job.body().len() <= JsonBody::MAX_LEN)
                 && bytes < fetch_size
                 && bodies.get(&job.id, at).is_none()
                 && reads.insert((at, job.id), PendingBody::whole(job.id, at)).is_none()
             {
-                bytes += cost(job.body.len());
+                bytes += cost(job.body().len());
             }
         }
         if !reads.is_empty() {

@@ -1,7 +1,7 @@
 //! Who has a body: a job, or the outcome that retains it.
 
 use crate::aof::BodySource;
-use crate::engine::api::body::JobBody;
+use crate::engine::api::body::{BodyView, JobBody};
 use crate::engine::api::effect::Effects;
 use crate::engine::api::reply::{JobDetails, Reply};
 use crate::engine::runtime::handles::JobIndex;
@@ -21,12 +21,12 @@ pub(super) enum Owner {
 
 /// A job that waits for its replicas has no record yet, and will probably be sent again.
 pub(super) fn body_of_job(job: &Job) -> Option<BodySource<'_>> {
-    match (&job.body, job.phase) {
+    match (job.body(), job.phase) {
         (_, Phase::Ended) => None,
-        (JobBody::Spilled(at), _) => Some(BodySource::Spilled(*at)),
+        (BodyView::Spilled(at), _) => Some(BodySource::Spilled(at)),
         (_, Phase::Replicating) => None,
-        (JobBody::Small(bytes), _) => Some(BodySource::Bytes(bytes)),
-        (JobBody::Shared(bytes), _) => Some(BodySource::Shared(bytes)),
+        (BodyView::Small(bytes), _) => Some(BodySource::Bytes(bytes)),
+        (BodyView::Shared(bytes), _) => Some(BodySource::Shared(bytes)),
     }
 }
 
@@ -63,7 +63,7 @@ impl Store {
 
     /// Replaces a job's body by an equal one in memory, if it is spilled.
     pub(crate) fn replace_spilled_body(&mut self, index: JobIndex, body: JobBody) {
-        if let Some(at) = self.jobs[index].body.spilled() {
+        if let Some(at) = self.jobs[index].body().spilled() {
             self.memory.segments.note_compacted(at.segment);
             self.store_body(index, body);
         }
@@ -100,7 +100,7 @@ impl Store {
     pub(crate) fn show_body(&self, details: &JobDetails, out: &mut Effects) {
         if details.body.is_none()
             && details.queue.is_some()
-            && let Some(at) = self.jobs.find(&details.id).and_then(|index| self.jobs[index].body.spilled())
+            && let Some(at) = self.jobs.find(&details.id).and_then(|index| self.jobs[index].body().spilled())
         {
             out.show_body(details.id, at);
         }
@@ -108,7 +108,7 @@ impl Store {
 
     /// The place of each spilled body, once for each of its owners.
     pub(crate) fn spilled_bodies(&self) -> impl Iterator<Item = SpilledBody> {
-        let of_jobs = self.jobs.iter().filter_map(|(_, job)| job.body.spilled());
+        let of_jobs = self.jobs.iter().filter_map(|(_, job)| job.body().spilled());
         of_jobs.chain(self.outcomes.from(0).filter_map(|(.., outcome)| SpilledBody::of(&outcome.extras)))
     }
 

@@ -30,14 +30,14 @@ impl BodyReads {
     /// At most the first 256 bytes of a job's body.
     #[inline]
     pub(crate) fn head<'a>(&'a self, job: &'a Job) -> &'a [u8] {
-        match job.body.bytes() {
+        match job.body().bytes() {
             Ok(bytes) => &bytes[..bytes.len().min(SpilledBody::HEAD)],
             Err(at) => self.read(at, || PendingBody::head(job.id, at)),
         }
     }
 
     pub(crate) fn whole<'a>(&'a self, job: &'a Job) -> &'a [u8] {
-        job.body.bytes().unwrap_or_else(|at| self.read(at, || PendingBody::whole(job.id, at)))
+        job.body().bytes().unwrap_or_else(|at| self.read(at, || PendingBody::whole(job.id, at)))
     }
 
     /// The extras of an outcome as they would be if its retained body were in memory.

@@ -57,7 +57,7 @@ impl Store {
         let (job, suspects) = (&self.jobs[index], &mut self.spiller.suspects);
         let is_suspect =
             |at: &SpilledBody| suspects.failed.contains_key(&at.segment) && !suspects.readable.contains(at);
-        let Some(at) = job.body.spilled().filter(is_suspect) else { return false };
+        let Some(at) = job.body().spilled().filter(is_suspect) else { return false };
         suspects.to_probe.insert(at, job.id);
         true
     }
@@ -70,7 +70,7 @@ impl Store {
             && let Some((at, id)) = self.spiller.suspects.to_probe.pop_first()
         {
             let job = self.jobs.find(&id).map(|index| &self.jobs[index]);
-            if job.is_some_and(|job| job.body.spilled() == Some(at)) {
+            if job.is_some_and(|job| job.body().spilled() == Some(at)) {
                 bytes += at.size();
                 bodies.push(PendingBody::whole(id, at));
             }

@@ -1,0 +1,444 @@
+//! The fields of a job that are divided between its record and its profile: making, reading and changing them.
+//!
+//! Every value is kept exactly. The record has the part that changes in the usual life of a job, so that it seldom needs
+//! another profile:
+//! * its two times, as offsets of up to 24 days from bases in the profile;
+//! * the confirmations of the first seven nodes;
+//! * the lowest bit of the owner's step, which is enough for one delivery and for the end reason "acknowledged".
+
+use std::ops::{Deref, DerefMut};
+
+use super::job::{Job, JobFlags, Links};
+use super::job_content::{Content, Inline};
+use super::lifecycle::ownership::{OwnerBits, owner_code};
+use super::phase::Phase;
+use super::profile::{Profile, Profiles, SharedProfile};
+use super::replica_set::ReplicaSet;
+use crate::engine::api::body::{BodyView, JobBody};
+use crate::engine::runtime::handles::QueueId;
+use crate::types::{Ctime, JobId, NodeIndex, NodeSet, SegmentKey, Span32, UnixMillis};
+
+/// The parts of [`Inline::low_bits`].
+const LOW_ROWS: u8 = 0x7f;
+const STEP_SHIFT: u32 = 7;
+
+/// A time as milliseconds after a base, or one of two marks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Offset(i32);
+
+impl Offset {
+    const NEVER: Offset = Offset(-1);
+    /// The job's expiry. With it a long time to live needs no base of its own.
+    const EXPIRY: Offset = Offset(-2);
+
+    /// A base for this time and the 21 days after it. It stays the same for three days, so that jobs have it alike.
+    #[inline(always)]
+    fn base_for(at: UnixMillis) -> u64 {
+        at.0 >> 28 << 28
+    }
+
+    #[inline(always)]
+    fn new(base: u64, at: UnixMillis) -> Option<Offset> {
+        if at.is_never() {
+            return Some(Offset::NEVER);
+        }
+        i32::try_from(at.0.wrapping_sub(base)).ok().map(Offset)
+    }
+
+    /// The base that a time needs, which is `base` if that will do, and the offset from it.
+    #[inline(always)]
+    fn with_base(base: u64, at: UnixMillis) -> (u64, Offset) {
+        let own = Offset::base_for(at);
+        Offset::new(base, at).map_or((own, Offset((at.0 - own) as i32)), |offset| (base, offset))
+    }
+}
+
+/// All that a record begins with, unpacked.
+pub(crate) struct NewJob {
+    pub(crate) id: JobId,
+    pub(crate) ctime: Ctime,
+    pub(crate) queue: QueueId,
+    pub(crate) body: JobBody,
+    pub(crate) phase: Phase,
+    pub(crate) flags: JobFlags,
+    pub(crate) expires_at: UnixMillis,
+    pub(crate) requeue_at: UnixMillis,
+    pub(crate) delay: Span32,
+    pub(crate) retry: Span32,
+    pub(crate) replicate: u8,
+    pub(crate) replicas: ReplicaSet,
+    pub(crate) owner: NodeIndex,
+    pub(crate) nacks: u16,
+    pub(crate) additional_deliveries: u16,
+}
+
+impl NewJob {
+    /// An active job of this node that nobody holds, that waits for nothing, and never expires.
+    #[inline(always)]
+    pub(crate) fn plain(id: JobId, ctime: Ctime, queue: QueueId, body: JobBody) -> NewJob {
+        NewJob {
+            id,
+            ctime,
+            queue,
+            body,
+            phase: Phase::Standby,
+            flags: JobFlags::NONE,
+            expires_at: UnixMillis::NEVER,
+            requeue_at: UnixMillis::NEVER,
+            delay: Span32::ZERO,
+            retry: Span32::ZERO,
+            replicate: 1,
+            replicas: ReplicaSet::NONE,
+            owner: NodeIndex::MYSELF,
+            nacks: 0,
+            additional_deliveries: 0,
+        }
+    }
+
+    /// The record, with a profile that no other job shares.
+    pub(crate) fn alone(self) -> Job {
+        let now = self.ctime.millis();
+        self.pack(now, SharedProfile::new)
+    }
+
+    /// The record, which is in no queue and not in the wheel. Times from `now` on will be the cheapest to set.
+    #[inline(always)]
+    pub(super) fn pack(self, now: UnixMillis, share: impl FnOnce(Profile) -> SharedProfile) -> Job {
+        let awake_base = Offset::base_for(now);
+        let (requeue_base, requeue) = Offset::with_base(awake_base, self.requeue_at);
+        let (low_bits, confirmed) = split_rows(self.replicas.confirmed());
+        let (segment, segment_key) = match &self.body {
+            JobBody::Spilled(at) => (at.segment, at.key),
+            JobBody::Small(_) | JobBody::Shared(_) => (0, SegmentKey::NONE),
+        };
+        let profile = share(Profile {
+            life: self.expires_at.0.wrapping_sub(self.ctime.millis().0),
+            awake_base,
+            requeue_base,
+            holders: self.replicas.holders(),
+            confirmed,
+            delay: self.delay,
+            retry: self.retry,
+            term: 0,
+            segment,
+            segment_key,
+            step: 0,
+            nacks: self.nacks,
+            additional_deliveries: self.additional_deliveries,
+            owner: owner_code(Some(self.owner)),
+            replicate: self.replicate,
+        });
+        Job {
+            id: self.id,
+            ctime: self.ctime,
+            links: Links::NONE,
+            ticket: Job::NO_TICKET,
+            phase: self.phase,
+            ownership: OwnerBits::NONE,
+            flags: self.flags,
+            content: Content::new(Inline { low_bits, awake: Offset::NEVER.0.to_ne_bytes() }, self.body),
+            profile,
+            requeue,
+            queue: self.queue,
+        }
+    }
+}
+
+/// The rows of a set that the record keeps, and the others.
+#[inline(always)]
+fn split_rows(nodes: NodeSet) -> (u8, NodeSet) {
+    (nodes.bits() as u8 & LOW_ROWS, nodes.without(NodeSet::from_bits(LOW_ROWS.into())))
+}
+
+impl Job {
+    /// The bytes that the producer gave.
+    #[inline(always)]
+    pub(crate) fn body(&self) -> BodyView<'_> {
+        self.content.body(&self.profile)
+    }
+
+    /// When it is forgotten, acknowledged or not.
+    #[inline(always)]
+    pub(crate) fn expires_at(&self) -> UnixMillis {
+        UnixMillis(self.ctime.millis().0.wrapping_add(self.profile.life))
+    }
+
+    /// When it goes (back) to its queue unless it is acknowledged first; NEVER: not by itself.
+    #[inline(always)]
+    pub(crate) fn requeue_at(&self) -> UnixMillis {
+        self.time(self.profile.requeue_base, self.requeue)
+    }
+
+    /// When it must next be looked at: its place in the wheel, which alone writes it. NEVER: not in it.
+    #[inline(always)]
+    pub(crate) fn awake_at(&self) -> UnixMillis {
+        self.time(self.profile.awake_base, self.awake())
+    }
+
+    /// Whether it is in the wheel.
+    #[inline(always)]
+    pub(crate) fn has_timer(&self) -> bool {
+        self.awake() != Offset::NEVER
+    }
+
+    /// Sets [`Job::awake_at`] to NEVER, and returns what it was.
+    #[inline(always)]
+    pub(super) fn take_awake_at(&mut self) -> UnixMillis {
+        let at = self.awake_at();
+        self.content.inline_mut().awake = Offset::NEVER.0.to_ne_bytes();
+        at
+    }
+
+    #[inline(always)]
+    fn awake(&self) -> Offset {
+        Offset(i32::from_ne_bytes(self.content.inline().awake))
+    }
+
+    #[inline(always)]
+    fn time(&self, base: u64, offset: Offset) -> UnixMillis {
+        if offset.0 >= 0 {
+            UnixMillis(base.wrapping_add(offset.0 as u64))
+        } else if offset == Offset::NEVER {
+            UnixMillis::NEVER
+        } else {
+            self.expires_at()
+        }
+    }
+
+    /// Time before the first queueing, as given.
+    #[inline(always)]
+    pub(crate) fn delay(&self) -> Span32 {
+        self.profile.delay
+    }
+
+    /// Time between queueings; zero: at most once.
+    #[inline(always)]
+    pub(crate) fn retry(&self) -> Span32 {
+        self.profile.retry
+    }
+
+    /// Copies asked for; a cluster has fewer nodes than this can count.
+    #[inline(always)]
+    pub(crate) fn replicate(&self) -> u8 {
+        self.profile.replicate
+    }
+
+    /// The nodes that hold it.
+    #[inline(always)]
+    pub(crate) fn replicas(&self) -> ReplicaSet {
+        let low = NodeSet::from_bits((self.content.inline().low_bits & LOW_ROWS).into());
+        ReplicaSet::new(self.profile.holders, low.union(self.profile.confirmed))
+    }
+
+    /// How often a worker gave it back.
+    #[inline(always)]
+    pub(crate) fn nacks(&self) -> u16 {
+        self.profile.nacks
+    }
+
+    /// How often it was queued again without a NACK, as far as this node knows.
+    #[inline(always)]
+    pub(crate) fn additional_deliveries(&self) -> u16 {
+        self.profile.additional_deliveries
+    }
+
+    /// The step within the owner's term. Of a job that has ended: the code of the reason.
+    #[inline(always)]
+    pub(super) fn step(&self) -> u16 {
+        self.profile.step | u16::from(self.content.inline().low_bits >> STEP_SHIFT)
+    }
+}
+
+/// A job in the table, with the means to give it another profile.
+pub(crate) struct JobMut<'a> {
+    pub(super) job: &'a mut Job,
+    pub(super) profiles: &'a mut Profiles,
+}
+
+impl JobMut<'_> {
+    #[inline(always)]
+    pub(super) fn set_requeue_at(&mut self, at: UnixMillis) {
+        self.job.requeue = match Offset::new(self.profile.requeue_base, at) {
+            Some(offset) => offset,
+            None => rebase(self.job, self.profiles, at, |profile, base| profile.requeue_base = base),
+        };
+    }
+
+    #[inline(always)]
+    pub(super) fn set_awake_at(&mut self, at: UnixMillis) {
+        let offset = match Offset::new(self.profile.awake_base, at) {
+            Some(offset) => offset,
+            None => rebase(self.job, self.profiles, at, |profile, base| profile.awake_base = base),
+        };
+        self.content.inline_mut().awake = offset.0.to_ne_bytes();
+    }
+
+    /// Sets [`Job::nacks`] and [`Job::additional_deliveries`].
+    #[inline]
+    pub(crate) fn set_counters(&mut self, nacks: u16, additional_deliveries: u16) {
+        if (self.nacks(), self.additional_deliveries()) != (nacks, additional_deliveries) {
+            self.change(move |profile| {
+                (profile.nacks, profile.additional_deliveries) = (nacks, additional_deliveries)
+            });
+        }
+    }
+
+    /// Adds to both counters, which stop at their highest value.
+    #[inline]
+    pub(crate) fn count(&mut self, nacks: u16, additional_deliveries: u16) {
+        let deliveries = self.additional_deliveries().saturating_add(additional_deliveries);
+        self.set_counters(self.nacks().saturating_add(nacks), deliveries);
+    }
+
+    #[inline(always)]
+    pub(super) fn set_holders(&mut self, holders: NodeSet) {
+        if self.holders() != holders {
+            self.change(move |profile| profile.holders = holders);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn set_confirmed(&mut self, confirmed: NodeSet) {
+        let (low, high) = split_rows(confirmed);
+        let bits = &mut self.content.inline_mut().low_bits;
+        *bits = *bits & !LOW_ROWS | low;
+        if high != { self.profile.confirmed } {
+            self.change(move |profile| profile.confirmed = high);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn set_version(&mut self, term: u32, step: u16) {
+        let bits = &mut self.content.inline_mut().low_bits;
+        *bits = *bits & LOW_ROWS | (step as u8) << STEP_SHIFT;
+        if (self.profile.term, self.profile.step) != (term, step & !1) {
+            self.change(move |profile| (profile.term, profile.step) = (term, step & !1));
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn set_owner_code(&mut self, owner: u8) {
+        if self.profile.owner != owner {
+            self.change(move |profile| profile.owner = owner);
+        }
+    }
+
+    /// The caller keeps the memory account. A body in memory ignores the segment in the profile.
+    #[inline]
+    pub(super) fn set_body(&mut self, body: JobBody) {
+        if let JobBody::Spilled(at) = body {
+            self.change(move |profile| (profile.segment, profile.segment_key) = (at.segment, at.key));
+        }
+        self.job.content = Content::new(*self.content.inline(), body);
+    }
+
+    #[inline(always)]
+    fn change(&mut self, change: impl FnOnce(&mut Profile)) {
+        self.profiles.change(&mut self.job.profile, change);
+    }
+}
+
+/// The offset of a time that is too far from its base.
+#[cold]
+#[inline(never)]
+fn rebase(job: &mut Job, profiles: &mut Profiles, at: UnixMillis, set_base: fn(&mut Profile, u64)) -> Offset {
+    if at == job.expires_at() {
+        return Offset::EXPIRY;
+    }
+    let (base, offset) = Offset::with_base(Offset::base_for(at), at);
+    profiles.change(&mut job.profile, |profile| set_base(profile, base));
+    offset
+}
+
+impl Deref for JobMut<'_> {
+    type Target = Job;
+
+    #[inline(always)]
+    fn deref(&self) -> &Job {
+        self.job
+    }
+}
+
+impl DerefMut for JobMut<'_> {
+    #[inline(always)]
+    fn deref_mut(&mut self) -> &mut Job {
+        self.job
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::engine::store::job::tests::plain;
+    use crate::engine::store::job_table::JobTable;
+    use crate::types::{EndReason, Millis, SpilledBody};
+
+    const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
+
+    #[test]
+    fn the_usual_life_of_a_job_needs_one_profile() {
+        for days in [1, 20_000] {
+            let (mut jobs, expires_at) = (JobTable::new(1), NOW + Millis::from_secs(days * 86_400));
+            let [index, _] = [1, 2].map(|number| {
+                let job = jobs.build(NewJob { expires_at, ..plain(number, Ctime::at(NOW).0) }, NOW);
+                jobs.insert(job)
+            });
+            let mut job = jobs.edit(index);
+            job.set_awake_at(expires_at);
+            job.set_confirmed(NodeSet::from_bits(0b101_0001));
+            job.set_requeue_at(NOW + Millis::from_secs(21 * 86_400));
+            job.set_awake_at(NOW);
+            job.set_version(0, 1);
+            job.set_version(0, EndReason::code(Some(EndReason::Acknowledged)).into());
+            job.set_requeue_at(UnixMillis::NEVER);
+            job.set_body(JobBody::copied(b""));
+            assert_eq!(jobs.profile_bytes(), SharedProfile::BYTES);
+        }
+    }
+
+    fn time() -> impl Strategy<Value = UnixMillis> {
+        let base = Offset::base_for(NOW);
+        let edges = vec![0, base, NOW.0, base + (1 << 31), base + (1 << 32), 1 << 63, u64::MAX - 2];
+        let near = (prop::sample::select(edges), -2..=2i64).prop_map(|(at, by)| at.wrapping_add_signed(by));
+        prop_oneof![4 => near, 1 => any::<u64>()].prop_map(UnixMillis)
+    }
+
+    fn body(kind: u8, number: u32) -> JobBody {
+        let key = SegmentKey((kind == 3).then_some([number as u8, 2, 3]));
+        match kind {
+            0 => JobBody::copied(&number.to_le_bytes()),
+            1 => JobBody::copied(&[number as u8; 3000]),
+            _ => JobBody::Spilled(SpilledBody { segment: number, offset: !number, len: u32::MAX, key }),
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn every_value_is_kept_exactly(
+            (now, ctime, expires_at, first) in (time(), time(), time(), time()),
+            changes in prop::collection::vec((time(), time(), any::<(u64, u32, u16)>(), 0..4u8), 1..20),
+        ) {
+            let mut jobs = JobTable::new(1);
+            let job = jobs.build(NewJob { expires_at, requeue_at: first, body: body(3, 9), ..plain(1, ctime.0) }, now);
+            prop_assert_eq!((job.requeue_at(), job.awake_at()), (first, UnixMillis::NEVER));
+            prop_assert_eq!(job.body().spilled(), body(3, 9).view().spilled());
+            let index = jobs.insert(job);
+            for (awake, requeue, (rows, number, step), kind) in changes {
+                let (mut job, nodes) = (jobs.edit(index), NodeSet::from_bits(rows));
+                job.set_awake_at(awake);
+                job.set_requeue_at(requeue);
+                job.set_version(number, step);
+                job.set_confirmed(nodes);
+                job.set_body(body(kind, number));
+                prop_assert_eq!((job.awake_at(), job.requeue_at(), job.expires_at()), (awake, requeue, expires_at));
+                prop_assert_eq!(job.has_timer(), !awake.is_never());
+                prop_assert_eq!((job.term(), job.step(), job.replicas().confirmed()), (number, step, nodes));
+                let expected = body(kind, number);
+                prop_assert_eq!(job.body().bytes(), expected.view().bytes());
+                prop_assert_eq!(jobs.audit(), Ok(()));
+            }
+        }
+    }
+}
