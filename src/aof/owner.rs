@@ -6,6 +6,8 @@
 //! | 24     | 26   | term (4 bytes), step (2 bytes) and the owner's node ID       |
 //! | 50     | 1    | stage; for a job that has ended, the reason                  |
 //! | 51     | 1    | 1: the owner announces its leases; 2: it has yet to confirm  |
+//!
+//! A job that has fanned out has the time of that in place of its term: bit 31, and the wall time in units of 4 ms, modulo 2^31.
 
 use super::record::Record;
 use crate::types::JobId;

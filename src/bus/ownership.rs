@@ -42,6 +42,8 @@ pub struct End {
     pub has_successor: bool,
     /// The sender got the client's command without holding the job, so no node has counted the end.
     pub is_uncounted: bool,
+    /// In an END of a fan-out without a number: how many milliseconds ago the bound jobs were made. 0 if that is not known.
+    pub age: u32,
     /// In an END that has arrived for a fan-out: when it was sent. Not encoded.
     pub sent_at: Option<UnixMillis>,
 }

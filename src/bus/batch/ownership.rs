@@ -10,6 +10,8 @@
 //! | 59 SETTLED  |                                     | the same                                              |
 //! | 60 STOPPING |                                     |                                                       |
 //!
+//! An END without a number has the age of its fan-out in that place, which releases before 0.5.3 ignore.
+//!
 //! A report: job ID; 4 bytes term, 2 bytes step, the owner's ID; 1 byte stage; due time: a span plus one, or 0 for never; nacks and
 //! additional deliveries: numbers; number of holders, their IDs, 1 byte: how many have confirmed; extras: as a name.
 
@@ -37,7 +39,7 @@ pub(super) fn encode_end(job: &JobId, end: &End, out: &mut Vec<u8>) {
     bytes[1..25].copy_from_slice(job.bytes());
     bytes[25] = EndReason::code(end.reason);
     bytes[26..30].copy_from_slice(&end.digest.to_le_bytes());
-    bytes[30..].copy_from_slice(&end.number.unwrap_or(0).to_le_bytes());
+    bytes[30..].copy_from_slice(&end.number.unwrap_or(end.age).to_le_bytes());
     out.extend_from_slice(&bytes);
 }
 
@@ -109,6 +111,7 @@ impl<'a> Input<'a> {
             number: (flags & NUMBERED != 0).then_some(number),
             has_successor: flags & SUCCESSOR != 0,
             is_uncounted: flags & UNCOUNTED != 0,
+            age: if flags & NUMBERED == 0 { number } else { 0 },
             sent_at: (EndReason::from_code(reason) == Some(EndReason::Distributed)).then_some(self.now),
         };
         Ok((job, end))

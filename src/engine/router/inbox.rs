@@ -70,7 +70,7 @@ impl Engine {
             Message::End { job, end } => {
                 let Engine { store, replicator, .. } = self;
                 if end.reason == Some(EndReason::Distributed) && end.digest != 0 {
-                    fan_out::replicate_fan_out(store, replicator, sender, &job, end.sent_at);
+                    return fan_out::take_end(store, replicator, sender, job, end, out);
                 }
                 replicator.end_message(store, sender, job, end, out)
             }
@@ -138,7 +138,8 @@ impl Engine {
                     && legacy::reason_of(&self.store, &job, nodes_known > 0, true)
                         == Some(EndReason::Distributed)
                 {
-                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job, None);
+                    let now = self.store.rt.now;
+                    fan_out::replicate_fan_out(&mut self.store, &mut self.replicator, sender, &job, now);
                 }
                 self.replicator.legacy_message(&mut self.store, sender, Message::Notice { job, notice }, out);
             }

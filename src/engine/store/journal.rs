@@ -42,7 +42,7 @@ impl Journal {
     }
 
     /// A time of the engine as the wall clock shows it, for records.
-    fn wall_time(&self, at: UnixMillis) -> UnixMillis {
+    pub(super) fn wall_time(&self, at: UnixMillis) -> UnixMillis {
         if at.is_never() || at == JobRecord::DUE_UNKNOWN {
             return at;
         }

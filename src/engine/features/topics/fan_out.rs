@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;
 
+use crate::bus::internal::End;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::admission::targets;
@@ -116,7 +117,9 @@ pub(crate) fn fan_out(store: &mut Store, replicator: &mut Replicator, index: Job
     let is_first = store.jobs[index].term() == 0;
     let jobs = make_bound_jobs(store, replicator, index, None, Millis(0));
     // They make their replicas when they hear of this, and only then know the jobs that are queued.
+    let id = store.jobs[index].id;
     replicator.end_known(store, index, EndReason::Distributed, out);
+    store.date_fan_out(&id, store.rt.now);
     for job in jobs {
         if !unwanted.is_empty() && unwanted.contains(store.queues.name(store.jobs[job].queue)) {
             withdraw(store, job, out);
@@ -145,7 +148,23 @@ fn withdraw(store: &mut Store, job: JobIndex, out: &mut Effects) {
     }
 }
 
-/// A holder has fanned this job out. This node makes its replicas of the bound jobs.
+/// The END of a holder that has fanned a job out, or has heard of that. The TTLs of the bound jobs count from the fan-out.
+#[inline(never)]
+pub(crate) fn take_end(
+    store: &mut Store,
+    replicator: &mut Replicator,
+    sender: NodeIndex,
+    id: JobId,
+    end: End,
+    out: &mut Effects,
+) {
+    let at = end.sent_at.unwrap_or(store.rt.now) - Millis(end.age.into());
+    replicate_fan_out(store, replicator, sender, &id, at);
+    replicator.end_message(store, sender, id, end, out);
+    store.date_fan_out(&id, at);
+}
+
+/// A holder has fanned this job out at this time. This node makes its replicas of the bound jobs.
 #[cold]
 #[inline(never)]
 pub(crate) fn replicate_fan_out(
@@ -153,10 +172,10 @@ pub(crate) fn replicate_fan_out(
     replicator: &mut Replicator,
     sender: NodeIndex,
     id: &JobId,
-    at: Option<UnixMillis>,
+    at: UnixMillis,
 ) {
     let Some(index) = store.jobs.find(id) else { return };
-    let age = at.map_or(Millis(0), |at| store.rt.now.since(at));
+    let age = store.rt.now.since(at);
     let jobs = make_bound_jobs(store, replicator, index, Some(sender), age);
     store.rt.effort.add_jobs(jobs.len());
     for job in jobs {

@@ -72,8 +72,15 @@ pub(crate) fn ask(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut 
     let (nodes, job) = (nodes.without(unserved), &store.jobs[index]);
     let (id, reason) = (job.id, job.end_reason());
     let digest = digest_of(store, job.holders());
-    let end =
-        End { reason, digest, number: None, has_successor, is_uncounted: job.is_dummy(), sent_at: None };
+    let end = End {
+        reason,
+        digest,
+        number: None,
+        has_successor,
+        is_uncounted: job.is_dummy(),
+        age: job.age_of_fan_out(store.rt.now),
+        sent_at: None,
+    };
     // First, on the same link: who confirms the end knows the result.
     outcome::tell_outcome(store, nodes, id, out);
     for node in nodes.intersection(store.nodes.current()).iter() {
@@ -90,8 +97,15 @@ pub(in crate::engine::replication) fn notify(
     reason: Option<EndReason>,
     out: &mut Effects,
 ) {
-    let end =
-        End { reason, digest: 0, number: None, has_successor: false, is_uncounted: false, sent_at: None };
+    let end = End {
+        reason,
+        digest: 0,
+        number: None,
+        has_successor: false,
+        is_uncounted: false,
+        age: 0,
+        sent_at: None,
+    };
     for node in nodes.intersection(store.nodes.current()).iter() {
         store.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
@@ -100,8 +114,15 @@ pub(in crate::engine::replication) fn notify(
 /// Tells all nodes once that a worker has done an at-most-once job. Its dead letter may be at any of them.
 pub(super) fn tell_once(store: &mut Store, id: JobId, out: &mut Effects) {
     let reason = Some(EndReason::Acknowledged);
-    let end =
-        End { reason, digest: 0, number: None, has_successor: false, is_uncounted: true, sent_at: None };
+    let end = End {
+        reason,
+        digest: 0,
+        number: None,
+        has_successor: false,
+        is_uncounted: true,
+        age: 0,
+        sent_at: None,
+    };
     outcome::tell_outcome(store, store.nodes.members(), id, out);
     for node in store.nodes.current().iter() {
         store.nodes.send(node, Outgoing::End { job: id, end }, out);

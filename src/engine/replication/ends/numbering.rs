@@ -216,6 +216,7 @@ impl Replicator {
                 number: Some(open.next()),
                 has_successor: false,
                 is_uncounted: false,
+                age: 0,
                 sent_at: None,
             };
             open.len += 1;

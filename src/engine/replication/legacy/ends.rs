@@ -117,6 +117,7 @@ impl Replicator {
             number: None,
             has_successor: false,
             is_uncounted: done && !is_holder,
+            age: 0,
             sent_at: None,
         };
         let Taken::Ended { index, is_news } = self.take_end(store, sender, id, end, out) else { return };

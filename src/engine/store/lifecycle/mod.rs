@@ -16,6 +16,7 @@ pub(crate) mod create;
 pub(crate) mod deliver;
 pub(crate) mod due;
 pub(crate) mod end;
+mod fan_out_time;
 pub(crate) mod losses;
 pub(crate) mod ownership;
 pub(crate) mod restore;

@@ -5,6 +5,7 @@
 
 use super::Cause;
 use super::due::Due;
+use super::fan_out_time::FanOutTime;
 use crate::aof::OwnerRecord;
 use crate::bus::Counts;
 use crate::engine::runtime::event::Event;
@@ -17,7 +18,7 @@ use crate::engine::store::phase::Phase;
 use crate::engine::store::queue::Queue;
 use crate::types::extras::PREPARED;
 use crate::types::ownership::{Ownership, Stage, Version};
-use crate::types::{EndReason, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The stage of a replica in the low bits, and the flags below. Owner, term and step are in the job's profile.
 #[derive(Clone, Copy, Debug)]
@@ -141,6 +142,15 @@ impl Job {
     pub(crate) fn end_reason(&self) -> Option<EndReason> {
         debug_assert_eq!(self.phase, Phase::Ended);
         EndReason::from_code(self.step() as u8)
+    }
+
+    fn fan_out_time(&self) -> Option<FanOutTime> {
+        FanOutTime::from_term(self.term()).filter(|_| self.phase == Phase::Ended)
+    }
+
+    /// How many milliseconds ago an ended job was fanned out; 0 if it was not, or if that is not known.
+    pub(crate) fn age_of_fan_out(&self, now: UnixMillis) -> u32 {
+        self.fan_out_time().map_or(0, |time| time.age(now))
     }
 
     /// Notes or clears a task. Returns whether it was noted before.
@@ -392,9 +402,22 @@ impl Store {
         self.jobs.edit(index).set_owner_code(UNKNOWN);
     }
 
+    /// Notes when a job was fanned out, for the holders that have yet to hear of it. The first date stands.
+    pub(crate) fn date_fan_out(&mut self, id: &JobId, at: UnixMillis) {
+        let Some(index) = self.jobs.find(id) else { return };
+        let mut job = self.jobs.edit(index);
+        if job.phase == Phase::Ended && job.fan_out_time().is_none() {
+            let step = job.step();
+            job.set_version(FanOutTime::new(at).term(), step);
+        }
+    }
+
     /// The record for the append-only file. Unless `is_forced`, there is none where the job's own record implies it.
     pub(in crate::engine::store) fn owner_record(&self, job: &Job, is_forced: bool) -> Option<OwnerRecord> {
-        let (term, step) = (job.term(), job.step());
+        let step = job.step();
+        let term = job.fan_out_time().map_or(job.term(), |time| {
+            FanOutTime::new(self.journal.wall_time(self.rt.now - Millis(time.age(self.rt.now).into()))).term()
+        });
         let owner = job.owner().map_or(Version::UNKNOWN_OWNER, |node| self.nodes.id(node));
         let (stage, is_implied) = match job.phase {
             Phase::Ended => (step as u8, job.end_reason().is_none_or(|why| why == EndReason::Acknowledged)),
@@ -445,7 +468,8 @@ impl Store {
     pub(crate) fn restore_owner(&mut self, record: &OwnerRecord) {
         let Some(index) = self.jobs.find(&record.id) else { return };
         if self.jobs[index].phase == Phase::Ended {
-            return self.jobs.edit(index).set_end_reason(EndReason::from_code(record.stage));
+            let reason = EndReason::code(EndReason::from_code(record.stage));
+            return self.jobs.edit(index).set_version(record.version.term, reason.into());
         }
         let Version { term, owner, step } = record.version;
         let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));

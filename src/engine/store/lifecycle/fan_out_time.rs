@@ -1,0 +1,47 @@
+//! When a job was fanned out, in the 32 bits of its term, which an ended job does not need.
+
+use crate::types::UnixMillis;
+
+/// No term is so high.
+const MARK: u32 = 1 << 31;
+const TICK_MILLIS: u64 = 4;
+
+/// A time in ticks, modulo 2^31. It tells ages of up to 49 days. A longer one is understated, so no job expires early.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FanOutTime(u32);
+
+impl FanOutTime {
+    pub(super) fn new(at: UnixMillis) -> FanOutTime {
+        FanOutTime(at.0.div_ceil(TICK_MILLIS) as u32 | MARK)
+    }
+
+    pub(super) fn from_term(term: u32) -> Option<FanOutTime> {
+        (term & MARK != 0).then_some(FanOutTime(term))
+    }
+
+    pub(super) fn term(self) -> u32 {
+        self.0
+    }
+
+    /// In milliseconds, rounded down. 0 if the time is ahead, as it is when the clock was set back during a restart.
+    pub(super) fn age(self, now: UnixMillis) -> u32 {
+        let ticks = ((now.0 / TICK_MILLIS) as u32).wrapping_sub(self.0) & !MARK;
+        ticks.checked_mul(TICK_MILLIS as u32).unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn an_age_is_never_overstated(at in 1u64 << 34..1 << 44, later in 0u64..1 << 34, earlier in 0u64..1 << 31) {
+            let time = FanOutTime::from_term(FanOutTime::new(UnixMillis(at)).term()).unwrap();
+            let age = u64::from(time.age(UnixMillis(at + later)));
+            proptest::prop_assert!(age <= later);
+            proptest::prop_assert!(later >= 1 << 32 || later - age < 2 * TICK_MILLIS);
+            proptest::prop_assert_eq!(time.age(UnixMillis(at - earlier)), 0);
+        }
+    }
+}
