@@ -154,10 +154,11 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
     if is_paused && phase.precedes_queueing() {
         return store.suspend(index, cause);
     }
-    // After a restart or a takeover, a letter that a pause had suspended is backing off.
+    // After a restart or a takeover, a letter that a pause had suspended is backing off, and one that another holder made stands by.
     if is_topic
         && (phase == Phase::Delayed
-            || phase == Phase::BackingOff && dead_letter::is_waiting_letter(store, index))
+            || matches!(phase, Phase::BackingOff | Phase::Standby)
+                && dead_letter::is_waiting_letter(store, index))
         && dead_letter::fan_out_waiting_letter(store, replicator, index, out)
     {
         return;
