@@ -313,8 +313,14 @@ impl Driver {
             for index in self.cluster.census.live.clone() {
                 let job = &self.cluster.census.jobs[index];
                 let sample = job.at(now);
-                // An at-most-once job that is not queued by now has been delivered, or never will be.
-                if job.retry > 0 || sample.queued != 0 || now < job.born().max(start) + 10 * SECOND {
+                // topics.md: a dead letter waits for room "as a delayed job, and is queued in the topic itself after ten minutes".
+                let may_wait = job.dead_from.is_some() && job.samples.iter().all(|sample| sample.queued == 0);
+                // Another at-most-once job that is not queued by now has been delivered, or never will be.
+                if job.retry > 0
+                    || may_wait
+                    || sample.queued != 0
+                    || now < job.born().max(start) + 10 * SECOND
+                {
                     queues.insert(job.queue.clone());
                 }
                 if handled.insert(index)

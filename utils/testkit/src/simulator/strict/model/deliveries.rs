@@ -357,7 +357,8 @@ impl<'a> Model<'a> {
                 // A job is delivered "until its TTL, a command or a queue policy ends it". A stopped node still shows it.
                 !others
                     && job.expires > at + SKEW
-                    && !self.is_enqueued(job, delivery.at, at)
+                    // "`ENQUEUE` ends a lease on purpose", also while this call is on its way to the owner.
+                    && !self.is_enqueued(job, delivery.at, call.finished)
                     && job.gone() > at + PROPAGATION
                     && self.moves(job, at).is_empty()
             };

@@ -147,7 +147,7 @@ impl<'a> Model<'a> {
     }
 
     /// "Both sides deliver the jobs that they hold", so both can make one dead letter, and the earlier one may never be seen.
-    fn first_created(&self, job: &Tracked<'a>) -> u64 {
+    pub(super) fn first_created(&self, job: &Tracked<'a>) -> u64 {
         let is_split = |entry: &&Entry| {
             entry.origin == Origin::DeadLetter
                 && entry.source.is_some_and(|source| {
@@ -402,7 +402,7 @@ impl<'a> Model<'a> {
     }
 
     /// A wildcard limit does not drop dead letters, and a job that a worker gives back always finds room.
-    fn is_dropped(&self, job: &Tracked<'a>, at: u64) -> bool {
+    pub(super) fn is_dropped(&self, job: &Tracked<'a>, at: u64) -> bool {
         let (queue, born) = (job.queue.as_str(), job.born());
         let is_dead_letter = job.dead_from.is_some() || queue.ends_with(".dead");
         let actions: &[&str] = if is_dead_letter {

@@ -149,8 +149,11 @@ pub fn join<'a>(
         let name = families[at].call().word(2);
         let is_run = |call: &&Call| (call.name(), call.word(1), call.word(2)) == ("CRON", "RUN", name);
         let first_run = || history.calls.iter().find(is_run).map(|call| call.sent);
+        // "Topics can retain jobs too", and their replay lands in the topic itself once it has no bindings.
+        let is_replay =
+            |call: &Call| call.name() == "REPLAY" && call.word(1) == job.queue && call.sent <= job.born();
         if let Some(due) = job.attribute("due").map_or_else(first_run, time_of)
-            && job.queue != families[at].queue
+            && (job.queue != families[at].queue || history.calls.iter().any(is_replay))
         {
             families[at].sent = families[at].sent.min(due);
         }

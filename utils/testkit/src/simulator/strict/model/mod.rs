@@ -23,7 +23,7 @@ mod timed_pauses;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use super::disruption::Timeline;
+use super::disruption::{ALL_NODES, Timeline};
 use super::history::{Call, History, Job, Reply, duration, is_id};
 use super::{MS, Violation};
 use families::{Family, Source};
@@ -170,13 +170,16 @@ impl<'a> Model<'a> {
     /// whose queues differ because "a policy change takes effect on its own side".
     fn check_shared_id(&mut self, jobs: &[usize]) {
         let (first, second) = (&self.jobs[jobs[0]], &self.jobs[jobs[1]]);
+        // "Each side acts on the policy that it knows", and the node that is cut off may be the one that changes it.
+        let is_unsettled = |queue: &String| self.dead_queues(queue, first.born(), second.born()).len() > 1;
+        let nodes = if first.dead_from.as_ref().is_some_and(is_unsettled) {
+            ALL_NODES
+        } else {
+            first.holders(u64::MAX) | second.holders(u64::MAX)
+        };
         let are_split = jobs.iter().all(|index| self.jobs[*index].family == first.family)
             && first.queue != second.queue
-            && self.timeline.has_fault(
-                first.holders(u64::MAX) | second.holders(u64::MAX),
-                first.born(),
-                second.born(),
-            );
+            && self.timeline.has_fault(nodes, first.born(), second.born());
         let predecessor = |index: &usize| {
             let family = self.family(&self.jobs[*index]);
             (family.source == Source::Chain).then(|| family.call().word(1))

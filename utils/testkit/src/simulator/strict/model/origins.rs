@@ -341,7 +341,13 @@ impl<'a> Model<'a> {
             let is_refused = |other: &&Tracked<'a>| {
                 !other.was_queued()
                     && other.gone() <= job.born()
-                    && matches!(self.end_of(other, other.gone()), Some("purged" | "cancelled"))
+                    && (self.end_of(other, other.gone()) == Some("cancelled")
+                        || self.is_purged(
+                            &other.queue,
+                            other.family,
+                            self.first_created(other),
+                            other.gone(),
+                        ))
             };
             allowed += siblings().filter(is_refused).count();
         }

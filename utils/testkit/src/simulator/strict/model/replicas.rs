@@ -151,7 +151,9 @@ impl<'a> Model<'a> {
             });
         // A purge is a background scan at each node. Other ends take long only to reach a node that was away.
         let may_linger = || match self.end_of(job, at) {
-            None | Some("moved" | "dead-lettered") => false,
+            // "Both sides deliver the jobs that they hold": one may drop a job that the other has dead-lettered.
+            Some("dead-lettered") => self.is_dropped(job, at) && !self.timeline.is_quiet(at, at),
+            None | Some("moved") => false,
             Some(end) => end == "purged" || !self.timeline.is_quiet(job.born(), at),
         };
         // "A power loss revives a holder's unsynced AOF": what follows from that has no replicas before it.
@@ -214,11 +216,14 @@ impl<'a> Model<'a> {
                         .origins
                         .iter()
                         .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
-                    // "A dead letter created while holders are down lacks replicas until they return", and a purge has taken
-                    // those of its source. A moved job is only "as safe as [its] source" too.
+                    // "A dead letter created while holders are down lacks replicas until they return", and a purge or a limit has
+                    // taken those of its source. A moved job is only "as safe as [its] source" too.
                     let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
                     let lost_its_source = (job.dead_from.is_some() || job.may_be_from(Origin::Move))
-                        && sources.any(|source| self.is_purged(&source.queue, index, source.created, at));
+                        && sources.any(|source| {
+                            self.is_purged(&source.queue, index, source.created, at)
+                                || self.is_dropped(source, at)
+                        });
                     (job.attribute("prepared-job").is_some() || is_bound_letter || lost_its_source)
                         && !self.timeline.is_quiet(job.born(), job.born())
                 }) =>
