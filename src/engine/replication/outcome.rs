@@ -44,7 +44,9 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
             }
             store.keep_of(index).unwrap_or(left)
         }
-        None if store.outcomes.is_watched(id) => left.min(SHORT_KEEP),
+        None if store.outcomes.is_watched(id) => {
+            return store.keep_admitted_outcome(id, store.rt.now + left.min(SHORT_KEEP), extras);
+        }
         // A late acknowledgement brings its result.
         None if store.outcomes.get(&id).is_some() => Millis(0),
         None => return,

@@ -408,8 +408,18 @@ impl Store {
     }
 
     /// Keeps an outcome, unless there is one that says as much.
-    pub(crate) fn keep_outcome(&mut self, id: JobId, mut until: UnixMillis, mut extras: Extras<'static>) {
+    pub(crate) fn keep_outcome(&mut self, id: JobId, until: UnixMillis, mut extras: Extras<'static>) {
         self.drop_result_beyond_quota(&mut extras);
+        self.keep_admitted_outcome(id, until, extras);
+    }
+
+    /// The same for an outcome that a holder has checked against the tenant's quota.
+    pub(crate) fn keep_admitted_outcome(
+        &mut self,
+        id: JobId,
+        mut until: UnixMillis,
+        mut extras: Extras<'static>,
+    ) {
         if let Some(known) = self.outcomes.get(&id) {
             let Some(result) = extras.get(RESULT).filter(|_| known.extras.get(RESULT).is_none()) else {
                 return;
