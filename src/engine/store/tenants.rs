@@ -64,20 +64,21 @@ fn payload_bytes(extras: &Extras<'_>) -> usize {
     [ATTRIBUTES, PROGRESS].into_iter().filter_map(|tag| extras.get(tag)).map(<[u8]>::len).sum()
 }
 
+/// What a plain record costs a tenant: its size and half a profile, so that the charge does not depend on other jobs.
+const RECORD_BYTES: usize = Job::FIXED_BYTES + SharedProfile::BYTES / 2;
+
 /// What a job with these extras takes beside its payload. Every other extra counts here, whatever its tag.
 pub(super) fn record_bytes(extras: &Extras<'_>) -> usize {
     if extras.is_empty() {
-        return Job::FIXED_BYTES;
+        return RECORD_BYTES;
     }
     let list = size_of::<Extras<'_>>() + block_bytes(extras.bytes().len()) - payload_bytes(extras);
-    Job::FIXED_BYTES + list + extras.get(GROUP).map_or(0, |_| GROUPED_JOB_BYTES)
+    RECORD_BYTES + list + extras.get(GROUP).map_or(0, |_| GROUPED_JOB_BYTES)
 }
 
-/// What the record of a job costs now. The first job with a profile pays for it.
+/// What the record of a job costs now.
 fn charge_for(jobs: &JobTable, index: JobIndex) -> u32 {
-    let profile = if jobs[index].profile.jobs() == 1 { SharedProfile::BYTES } else { 0 };
-    u32::try_from(record_bytes(jobs.extras_at(index)) + jobs.reserved_for(index) + profile)
-        .unwrap_or(u32::MAX)
+    u32::try_from(record_bytes(jobs.extras_at(index)) + jobs.reserved_for(index)).unwrap_or(u32::MAX)
 }
 
 /// What one job costs its tenants, with this charge for its record.
@@ -279,7 +280,7 @@ impl Store {
         let Some(limit) = tenant.overhead_limit() else { return Ok(()) };
         let queues = self.queues.ledger.bytes_of(name);
         // Whoever has set `tenant-max-jobs` expects so many plain jobs to fit.
-        let with_records = limit.saturating_add(most.jobs * Job::FIXED_BYTES as u64);
+        let with_records = limit.saturating_add(most.jobs * RECORD_BYTES as u64);
         let policies = &self.queues.policies;
         let is_exceeded = (more.records > 0
             && exceeds(used.records + queues, more.records + more.queues, with_records))
