@@ -7,6 +7,7 @@ use crate::bus::internal::{End, Message};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
 use crate::engine::replication::send;
+use crate::engine::runtime::event::Event;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
@@ -48,6 +49,17 @@ fn awaits_owner(store: &Store, sender: NodeIndex, id: &JobId) -> bool {
         ![sender, NodeIndex::MYSELF].contains(&owner)
             && store.nodes.members().intersection(store.nodes.alive()).contains(owner)
     })
+}
+
+/// Another holder has collected an end of its own, which may have reached the others before this node's fan-out did.
+fn doubt_fan_out(store: &mut Store, index: JobIndex) {
+    let job = &store.jobs[index];
+    if job.end_reason() == Some(EndReason::Distributed) && job.owner() == Some(NodeIndex::MYSELF) {
+        let (unconfirmed, created) = (job.holders().without(job.replicas().acknowledged()), job.ctime);
+        for node in unconfirmed.intersection(store.nodes.current()).iter() {
+            store.emit(Event::FanOutUnconfirmed { node, created });
+        }
+    }
 }
 
 /// What has come of an end.
@@ -165,7 +177,7 @@ impl Replicator {
                 store.recently_removed.insert(id, store.rt.now);
                 return self.give_up(store, index, Refusal::GoneBeforeReplicated, out);
             }
-            Phase::Ended => {}
+            Phase::Ended => doubt_fan_out(store, index),
             // A client has ended it at a node that does not hold it.
             _ if store.cancelled.contains(&id, store.rt.now) => {
                 store.record_outcome(index, EndReason::Cancelled)
