@@ -137,6 +137,9 @@ impl Engine {
             Event::PurgedJobSkipped(job) => {
                 purge::end_skipped(&mut self.store, &mut self.replicator, job, out)
             }
+            Event::KeyedJobTakenOver(job) => {
+                self.features.schedules.job_taken_over(&mut self.store, job, out)
+            }
             Event::ScheduleChanged(name) => self.features.schedules.schedule_changed(&mut self.store, &name),
         }
     }

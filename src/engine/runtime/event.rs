@@ -68,6 +68,8 @@ pub(crate) enum Event {
     QueuePurged(QueueId),
     /// A purged job was taken out of its queue, and must end.
     PurgedJobSkipped(JobId),
+    /// This node has taken over a job that has a key.
+    KeyedJobTakenOver(JobId),
     /// Another node has changed this schedule.
     ScheduleChanged(Box<[u8]>),
 }

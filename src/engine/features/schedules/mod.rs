@@ -24,8 +24,8 @@ use crate::engine::replication::Replicator;
 use crate::engine::store::Store;
 use crate::engine::store::policy::FieldValue;
 use crate::engine::store::policy::map::SCHEDULE_FIELDS;
-use crate::types::extras::set_attribute;
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::extras::{ATTRIBUTES, KEY, Pairs, set_attribute};
+use crate::types::{JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The field that tells all nodes of a refusal: the time that has no job, and the reason. It is not part of the last run,
 /// since a node that is cut off would set that back.
@@ -220,6 +220,31 @@ impl Schedules {
             AddUnique { job, unique: Unique { once_added, ..unique } },
             out,
         );
+    }
+
+    /// The node that added a job for a schedule may have stopped before it told the others. If the schedule has a `DEDUP` key,
+    /// nothing else says that the time has had its job once that is over.
+    pub(crate) fn job_taken_over(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
+        if let Some((name, time)) = self.open_time_of(store, &id) {
+            self.schedule_ran(store, &name, time, Some(id), out);
+        }
+    }
+
+    /// The schedule that this job is from, and its time, if that is not known to have a job.
+    fn open_time_of(&self, store: &Store, id: &JobId) -> Option<(Vec<u8>, UnixMillis)> {
+        let job = &store.jobs[store.jobs.find(id)?];
+        let extras = store.jobs.extras(job);
+        let attribute =
+            |name: &[u8]| Some(Pairs::new(extras.get(ATTRIBUTES)?).find(|pair| pair.0 == name)?.1);
+        let (name, date) = (attribute(b"schedule")?, attribute(b"due")?);
+        let plan = self.plans.get(name)?;
+        let due = plan.due.filter(|due| *due <= store.rt.now)?;
+        let times = [due, plan.timing.last_until(due, job.ctime.millis().max(due))];
+        let time = times.into_iter().find(|time| plan.timing.text_of(*time).as_bytes() == date)?;
+        // Any producer can set attributes. One that can take the key in this queue holds up the schedule anyway.
+        let schedule = known_schedule(store, name)?.schedule;
+        let has_key = extras.get(KEY)?.get(size_of::<KeyMark>()..) == Some(&schedule.unique()?.key[..]);
+        (has_key && store.queue_name_of(job) == Some(schedule.queue())).then(|| (name.to_vec(), time))
     }
 
     /// A time of a schedule has its job, or was skipped: all nodes hear of it.

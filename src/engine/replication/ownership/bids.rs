@@ -15,7 +15,7 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::lifecycle::ownership::Todo;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::TARGETS;
+use crate::types::extras::{KEY, TARGETS};
 use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -325,6 +325,9 @@ impl Replicator {
         store.assume_ownership(index, term, stage);
         store.announce(index, counts);
         repair::check_replicas(store, index);
+        if store.jobs.extras_at(index).get(KEY).is_some() {
+            store.emit(Event::KeyedJobTakenOver(id));
+        }
         if self.bids.wanted.remove(&id).is_some() {
             store.emit(Event::Acquired(id));
         }
