@@ -242,9 +242,11 @@ impl<'a> Model<'a> {
                     &["drop-oldest", "drop-newest", "drop-expiring"],
                 )
             });
+        // "A job that matches no binding is discarded", with one replica before any node has shown the successor.
+        let is_discarded = job.replicate == 1 && job.gone() <= by && routes.may.is_empty();
         routes.may_be_topic
             && ((routes.may_stay || may_wait || is_cut_off) && self.members(job.family).any(is_successor)
-                || routes.may_stay && is_dropped && job.gone() != u64::MAX
+                || routes.may_stay && (is_dropped || is_discarded) && job.gone() != u64::MAX
                 || may_wait && self.members(job.family).any(is_next_letter))
     }
 
