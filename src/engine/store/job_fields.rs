@@ -12,7 +12,7 @@ use super::job::{Job, JobFlags, Links};
 use super::job_content::{Content, Inline};
 use super::lifecycle::ownership::{OwnerBits, owner_code};
 use super::phase::Phase;
-use super::profile::{Profile, Profiles, SharedProfile};
+use super::profile::{Fields, Profile, Profiles, SharedProfile};
 use super::replica_set::ReplicaSet;
 use crate::engine::api::body::{BodyView, JobBody};
 use crate::engine::runtime::handles::QueueId;
@@ -103,7 +103,7 @@ impl NewJob {
 
     /// The record, which is in no queue and not in the wheel. Times from `now` on will be the cheapest to set.
     #[inline(always)]
-    pub(super) fn pack(self, now: UnixMillis, share: impl FnOnce(Profile) -> SharedProfile) -> Job {
+    pub(super) fn pack(self, now: UnixMillis, share: impl FnOnce(Fields) -> SharedProfile) -> Job {
         let awake_base = Offset::base_for(now);
         let (requeue_base, requeue) = Offset::with_base(awake_base, self.requeue_at);
         let (low_bits, confirmed) = split_rows(self.replicas.confirmed());
@@ -111,13 +111,11 @@ impl NewJob {
             JobBody::Spilled(at) => (at.segment, at.key),
             JobBody::Small(_) | JobBody::Shared(_) => (0, SegmentKey::NONE),
         };
-        let profile = share(Profile {
-            life: self.expires_at.0.wrapping_sub(self.ctime.millis().0),
+        let profile = Profile {
             awake_base,
             requeue_base,
             holders: self.replicas.holders(),
             confirmed,
-            delay: self.delay,
             retry: self.retry,
             term: 0,
             segment,
@@ -127,7 +125,9 @@ impl NewJob {
             additional_deliveries: self.additional_deliveries,
             owner: owner_code(Some(self.owner)),
             replicate: self.replicate,
-        });
+        };
+        let life = self.expires_at.0.wrapping_sub(self.ctime.millis().0);
+        let profile = share(Fields { life, delay: self.delay, profile });
         Job {
             id: self.id,
             ctime: self.ctime,
@@ -160,7 +160,7 @@ impl Job {
     /// When it is forgotten, acknowledged or not.
     #[inline(always)]
     pub(crate) fn expires_at(&self) -> UnixMillis {
-        UnixMillis(self.ctime.millis().0.wrapping_add(self.profile.life))
+        UnixMillis(self.ctime.millis().0.wrapping_add(self.profile.life()))
     }
 
     /// When it goes (back) to its queue unless it is acknowledged first; NEVER: not by itself.
@@ -208,7 +208,7 @@ impl Job {
     /// Time before the first queueing, as given.
     #[inline(always)]
     pub(crate) fn delay(&self) -> Span32 {
-        self.profile.delay
+        self.profile.delay()
     }
 
     /// Time between queueings; zero: at most once.
@@ -385,6 +385,7 @@ mod tests {
                 let job = jobs.build(NewJob { expires_at, ..plain(number, Ctime::at(NOW).0) }, NOW);
                 jobs.insert(job)
             });
+            let before = jobs.profile_bytes();
             let mut job = jobs.edit(index);
             job.set_awake_at(expires_at);
             job.set_confirmed(NodeSet::from_bits(0b101_0001));
@@ -394,7 +395,7 @@ mod tests {
             job.set_version(0, EndReason::code(Some(EndReason::Acknowledged)).into());
             job.set_requeue_at(UnixMillis::NEVER);
             job.set_body(JobBody::copied(b""));
-            assert_eq!(jobs.profile_bytes(), SharedProfile::BYTES);
+            assert_eq!(jobs.profile_bytes(), before);
         }
     }
 

@@ -26,6 +26,7 @@ pub(crate) mod memory;
 pub(crate) mod outcomes;
 pub(crate) mod phase;
 pub(crate) mod policy;
+mod pool;
 mod profile;
 pub(crate) mod progress;
 pub(crate) mod queue;

@@ -1,36 +1,28 @@
 //! What the jobs of one producer have alike, stored once.
 //!
-//! A record points to an immutable profile. A job that comes to differ gets another one, which it shares with the jobs that
-//! differ in the same way. A bounded cache finds equal profiles; where it misses one, that costs memory and nothing else.
+//! A record points to its spans, and those to a profile. Both are immutable: a job that comes to differ gets others, which it
+//! shares with the jobs that differ in the same way. The spans are apart because each job that has a due time can have its own.
 //!
-//! What `audit` checks: each profile counts the jobs in the table that point to it, and those with any are counted.
+//! What `audit` checks: spans count the jobs in the table that point to them, and a profile the spans that have such jobs.
 
-use std::collections::BTreeMap;
-use std::hash::BuildHasher as _;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use foldhash::fast::FixedState;
-use hashbrown::HashTable;
-
-use super::heap::block_bytes;
+use super::pool::{Hint, Pool, Pooled, Users};
 use crate::types::{NodeSet, SegmentKey, Span32};
 
 /// The fields of a job that its record has no room for. `job_fields.rs` packs and unpacks them.
 ///
-/// Packed, so that the count of jobs fits into the same heap block.
+/// Packed, so that the count of users fits into the same heap block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C, packed(4))]
 pub(super) struct Profile {
-    /// Milliseconds from the creation to the expiry, modulo 2⁶⁴.
-    pub(super) life: u64,
     /// The times from which the record counts its own two.
     pub(super) awake_base: u64,
     pub(super) requeue_base: u64,
     pub(super) holders: NodeSet,
     /// Without the rows that the record has.
     pub(super) confirmed: NodeSet,
-    pub(super) delay: Span32,
     pub(super) retry: Span32,
     pub(super) term: u32,
     /// Where the body is, if it is spilled.
@@ -44,171 +36,201 @@ pub(super) struct Profile {
     pub(super) replicate: u8,
 }
 
-/// A pointer to a profile.
-#[derive(Clone, Debug)]
-pub(super) struct SharedProfile(Arc<Counted>);
-
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 struct Counted {
     profile: Profile,
-    /// The jobs in the table that point here. Atomic only so that the engine is `Send`: one thread reads and writes it.
-    jobs: AtomicU32,
+    spans: Users,
 }
+
+impl Pooled for Counted {
+    #[inline(always)]
+    fn users(&self) -> &Users {
+        &self.spans
+    }
+}
+
+/// Equal by address. It hashes by content, so that the cache is deterministic.
+#[derive(Debug)]
+struct ByAddress(Arc<Counted>);
+
+impl PartialEq for ByAddress {
+    fn eq(&self, other: &ByAddress) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for ByAddress {}
+
+impl Hash for ByAddress {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Spans {
+    life: u64,
+    delay: Span32,
+    profile: ByAddress,
+    jobs: Users,
+}
+
+impl Pooled for Spans {
+    #[inline(always)]
+    fn users(&self) -> &Users {
+        &self.jobs
+    }
+}
+
+const _: () = assert!(Spans::BYTES == 48);
+
+/// All that a [`SharedProfile`] says.
+#[derive(Clone, Copy)]
+pub(super) struct Fields {
+    /// Milliseconds from the creation to the expiry, modulo 2⁶⁴.
+    pub(super) life: u64,
+    pub(super) delay: Span32,
+    pub(super) profile: Profile,
+}
+
+impl Fields {
+    #[inline(always)]
+    fn are(&self, spans: &Spans) -> bool {
+        (spans.life, spans.delay) == (self.life, self.delay) && spans.profile.0.profile == self.profile
+    }
+
+    fn spans(&self, share: impl FnOnce(Counted) -> Arc<Counted>) -> Spans {
+        let profile = ByAddress(share(Counted { profile: self.profile, spans: Users::default() }));
+        Spans { life: self.life, delay: self.delay, profile, jobs: Users::default() }
+    }
+}
+
+/// A pointer to spans and their profile.
+#[derive(Debug)]
+pub(super) struct SharedProfile(Arc<Spans>);
 
 impl SharedProfile {
-    /// What a profile counts against the memory limit while a job has it.
-    pub(super) const BYTES: usize = block_bytes(2 * size_of::<usize>() + size_of::<Counted>());
+    /// What a job with a delay or a time to live of its own adds.
+    pub(super) const SPANS_BYTES: usize = Spans::BYTES;
 
-    pub(super) fn new(profile: Profile) -> SharedProfile {
-        SharedProfile(Arc::new(Counted { profile, jobs: AtomicU32::new(0) }))
+    /// Shared with nobody.
+    pub(super) fn new(fields: Fields) -> SharedProfile {
+        SharedProfile(Arc::new(fields.spans(Arc::new)))
     }
 
-    /// How many jobs in the table have it.
     #[inline(always)]
-    pub(super) fn jobs(&self) -> u32 {
-        self.0.jobs.load(Relaxed)
+    pub(super) fn life(&self) -> u64 {
+        self.0.life
+    }
+
+    #[inline(always)]
+    pub(super) fn delay(&self) -> Span32 {
+        self.0.delay
     }
 }
-
-const _: () = assert!(SharedProfile::BYTES == 96);
 
 impl std::ops::Deref for SharedProfile {
     type Target = Profile;
 
     #[inline(always)]
     fn deref(&self) -> &Profile {
-        &self.0.profile
+        &self.0.profile.0.profile
     }
 }
 
-/// The cache starts afresh when it has so many profiles: what 8,192 buckets hold.
-const MOST_CACHED: usize = 7168;
-/// The cache drops the profiles without a job when it has so many more than twice those in use.
-const MOST_SPARE: usize = 256;
-
-/// The cache of profiles, and the account of those that jobs have.
+/// The spans and profiles of the jobs in a table.
 pub(super) struct Profiles {
-    cache: HashTable<SharedProfile>,
-    hasher: FixedState,
-    /// The buckets that served the last new job and the last changed one. They may hold anything by now.
-    last_new: usize,
-    last_changed: usize,
-    /// Bytes of the profiles that have a job, cached or not.
-    bytes: usize,
+    spans: Pool<Spans>,
+    profiles: Pool<Counted>,
+    /// What served the last new job and the last changed one.
+    last_new: Hint,
+    last_changed: Hint,
+    last_profile: Hint,
 }
 
 impl Profiles {
     pub(super) fn new(seed: u64) -> Profiles {
-        let hasher = FixedState::with_seed(seed);
-        Profiles { cache: HashTable::new(), hasher, last_new: 0, last_changed: 0, bytes: 0 }
+        let none = Hint::default();
+        Profiles {
+            spans: Pool::new(seed),
+            profiles: Pool::new(seed),
+            last_new: none,
+            last_changed: none,
+            last_profile: none,
+        }
     }
 
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.spans.bytes().wrapping_add(self.profiles.bytes())
     }
 
-    /// The profile for a job that is not in the table yet.
+    /// For a job that is not in the table yet.
     #[inline(always)]
-    pub(super) fn for_new_job(&mut self, profile: Profile) -> SharedProfile {
-        if let Some(last) = self.cache.get_bucket(self.last_new).filter(|last| ***last == profile) {
-            return last.clone();
+    pub(super) fn for_new_job(&mut self, fields: Fields) -> SharedProfile {
+        match self.spans.at(self.last_new) {
+            Some(last) if fields.are(last) => SharedProfile(last.clone()),
+            _ => self.share(&fields, true),
         }
-        let shared;
-        (self.last_new, shared) = self.find_or_add(profile);
-        shared
     }
 
     /// Gives a job in the table a changed copy of its profile.
     #[inline(never)]
     pub(super) fn change(&mut self, of_job: &mut SharedProfile, change: impl FnOnce(&mut Profile)) {
-        let mut profile = **of_job;
-        change(&mut profile);
-        self.replace(of_job, &profile);
+        let mut fields = Fields { life: of_job.life(), delay: of_job.delay(), profile: **of_job };
+        change(&mut fields.profile);
+        self.replace(of_job, &fields);
     }
 
-    fn replace(&mut self, of_job: &mut SharedProfile, profile: &Profile) {
-        let next = match self.cache.get_bucket(self.last_changed) {
-            Some(last) if **last == *profile => last.clone(),
-            _ => {
-                let (bucket, shared) = self.find_or_add(*profile);
-                self.last_changed = bucket;
-                shared
-            }
+    fn replace(&mut self, of_job: &mut SharedProfile, fields: &Fields) {
+        let next = match self.spans.at(self.last_changed) {
+            Some(last) if fields.are(last) => SharedProfile(last.clone()),
+            _ => self.share(fields, false),
         };
         self.retain(&next);
         self.release(&std::mem::replace(of_job, next));
     }
 
     #[inline(never)]
-    fn find_or_add(&mut self, profile: Profile) -> (usize, SharedProfile) {
-        let hash = self.hasher.hash_one(profile);
-        if let Ok(found) = self.cache.find_entry(hash, |known| **known == profile) {
-            return (found.bucket_index(), found.get().clone());
-        }
-        if self.cache.len() >= MOST_CACHED {
-            self.cache.clear();
-        }
-        let added = self
-            .cache
-            .insert_unique(hash, SharedProfile::new(profile), |known| self.hasher.hash_one(**known));
-        (added.bucket_index(), added.get().clone())
+    fn share(&mut self, fields: &Fields, is_new: bool) -> SharedProfile {
+        let spans = fields.spans(|counted| match self.profiles.at(self.last_profile) {
+            Some(last) if **last == counted => last.clone(),
+            _ => self.profiles.share(counted, &mut self.last_profile),
+        });
+        SharedProfile(
+            self.spans.share(spans, if is_new { &mut self.last_new } else { &mut self.last_changed }),
+        )
     }
 
-    /// A job with this profile enters the table. Neither count can overflow: jobs have 32-bit slots.
+    /// A job enters the table.
     #[inline(always)]
-    pub(super) fn retain(&mut self, profile: &SharedProfile) {
-        let before = profile.jobs();
-        profile.0.jobs.store(before.wrapping_add(1), Relaxed);
-        if before == 0 {
-            self.bytes = self.bytes.wrapping_add(SharedProfile::BYTES);
+    pub(super) fn retain(&mut self, of_job: &SharedProfile) {
+        if self.spans.retain(&of_job.0) {
+            self.profiles.retain(&of_job.0.profile.0);
         }
     }
 
-    /// A job with this profile leaves the table.
+    /// A job leaves the table.
     #[inline(always)]
-    pub(super) fn release(&mut self, profile: &SharedProfile) {
-        let left = profile.jobs().wrapping_sub(1);
-        profile.0.jobs.store(left, Relaxed);
-        if left == 0 {
-            self.note_unused();
-        }
-    }
-
-    /// Spare profiles are not accounted, and keep the allocator from returning the memory around them, so few may stay.
-    #[inline(never)]
-    fn note_unused(&mut self) {
-        self.bytes -= SharedProfile::BYTES;
-        if self.cache.len() > MOST_SPARE
-            && self.cache.len() - MOST_SPARE > self.bytes / SharedProfile::BYTES * 2
-        {
-            self.cache.retain(|profile| profile.jobs() > 0);
+    pub(super) fn release(&mut self, of_job: &SharedProfile) {
+        if self.spans.release(&of_job.0) {
+            self.profiles.release(&of_job.0.profile.0);
         }
     }
 
     /// All jobs are gone.
     pub(super) fn clear(&mut self) {
-        (self.cache, self.bytes) = (HashTable::new(), 0);
+        self.spans.clear();
+        self.profiles.clear();
     }
 
-    /// Recounts everything; `of_jobs` has the profile of each job in the table.
+    /// Recounts everything; `of_jobs` has the pointer of each job in the table.
     pub(super) fn audit<'a>(
         &'a self,
         of_jobs: impl Iterator<Item = &'a SharedProfile>,
     ) -> Result<(), String> {
-        let mut counts = BTreeMap::new();
-        for profile in of_jobs {
-            counts.entry(Arc::as_ptr(&profile.0)).or_insert((profile, 0)).1 += 1;
-        }
-        let spare = self.cache.iter().filter(|profile| !counts.contains_key(&Arc::as_ptr(&profile.0)));
-        let mut all = counts.values().copied().chain(spare.map(|profile| (profile, 0)));
-        if let Some((profile, jobs)) = all.find(|(profile, jobs)| profile.jobs() != *jobs) {
-            return Err(format!("{jobs} jobs have {profile:?}"));
-        }
-        if counts.len() * SharedProfile::BYTES != self.bytes {
-            return Err(format!("jobs have {} profiles, {} bytes are accounted", counts.len(), self.bytes));
-        }
-        Ok(())
+        let spans = self.spans.audit(of_jobs.map(|of_job| &*of_job.0))?;
+        self.profiles.audit(spans.into_iter().map(|spans| &*spans.profile.0)).map(drop)
     }
 }
 
@@ -221,6 +243,9 @@ mod tests {
     use crate::engine::store::job_table::{JobTable, SlotChoice};
     use crate::types::{Ctime, Millis, UnixMillis};
 
+    const SPANS: usize = Spans::BYTES;
+    const PROFILE: usize = Counted::BYTES;
+    const BOTH: usize = SPANS + PROFILE;
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 
     /// Adds a job that is created `number` milliseconds after the first.
@@ -233,7 +258,7 @@ mod tests {
 
     fn in_use(jobs: &JobTable) -> usize {
         jobs.audit().unwrap();
-        jobs.profile_bytes() / SharedProfile::BYTES
+        jobs.profile_bytes()
     }
 
     #[test]
@@ -242,7 +267,7 @@ mod tests {
         for number in 0..20_000 {
             add(&mut jobs, number, u64::from(number * 7 % 3600));
         }
-        assert_eq!(in_use(&jobs), 3600);
+        assert_eq!(in_use(&jobs), 3600 * SPANS + PROFILE);
     }
 
     #[test]
@@ -250,23 +275,23 @@ mod tests {
         let mut jobs = JobTable::new(1);
         let [a, b, c] = [0, 1, 2].map(|number| add(&mut jobs, number, 1000));
         jobs.edit(a).set_counters(1, 0);
-        assert_eq!((jobs[a].nacks(), jobs[b].nacks(), in_use(&jobs)), (1, 0, 2));
+        assert_eq!((jobs[a].nacks(), jobs[b].nacks(), in_use(&jobs)), (1, 0, 2 * BOTH));
         jobs.edit(b).set_counters(1, 0);
-        assert_eq!(in_use(&jobs), 2);
+        assert_eq!(in_use(&jobs), 2 * BOTH);
         jobs.edit(c).set_counters(1, 0);
-        assert_eq!(in_use(&jobs), 1);
+        assert_eq!(in_use(&jobs), BOTH);
         assert_eq!(jobs[c].expires_at(), NOW + Millis(1002));
     }
 
     #[test]
-    fn distinct_profiles_count_until_their_jobs_leave() {
+    fn distinct_spans_count_until_their_jobs_leave() {
         let mut jobs = JobTable::new(1);
         let all: Vec<_> = (0..20_000).map(|number| add(&mut jobs, number, number.into())).collect();
-        assert_eq!(in_use(&jobs), 20_000, "also those that the cache has dropped");
+        assert_eq!(in_use(&jobs), 20_000 * SPANS + PROFILE, "also those that the cache has dropped");
         for job in &all[1..] {
             jobs.remove(*job);
         }
-        assert_eq!(in_use(&jobs), 1);
+        assert_eq!(in_use(&jobs), BOTH);
         jobs.clear();
         assert_eq!(in_use(&jobs), 0);
     }
@@ -277,21 +302,6 @@ mod tests {
         add(&mut jobs, 1, 1000);
         let again = jobs.build(plain(1, 1), NOW);
         assert!(jobs.try_insert(again, SlotChoice::Any).is_err());
-        assert_eq!(in_use(&jobs), 1);
-    }
-
-    #[test]
-    fn the_cache_is_bounded_and_keeps_few_spare_profiles() {
-        let (mut profiles, first) = (Profiles::new(1), *plain(1, 1).alone().profile);
-        let mut held = Vec::new();
-        for life in 0..20_000 {
-            held.push(profiles.for_new_job(Profile { life, ..first }));
-            profiles.retain(&held[life as usize]);
-            assert!(profiles.cache.len() <= MOST_CACHED);
-        }
-        held.iter().for_each(|profile| profiles.release(profile));
-        assert!(profiles.cache.len() <= MOST_SPARE);
-        assert_eq!(profiles.audit([].into_iter()), Ok(()));
-        assert!(profiles.audit(held[..1].iter()).is_err(), "a job that was not counted");
+        assert_eq!(in_use(&jobs), BOTH);
     }
 }

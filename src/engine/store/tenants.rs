@@ -64,8 +64,8 @@ fn payload_bytes(extras: &Extras<'_>) -> usize {
     [ATTRIBUTES, PROGRESS].into_iter().filter_map(|tag| extras.get(tag)).map(<[u8]>::len).sum()
 }
 
-/// What a plain record costs a tenant: its size and half a profile, so that the charge does not depend on other jobs.
-const RECORD_BYTES: usize = Job::FIXED_BYTES + SharedProfile::BYTES / 2;
+/// What a plain record costs a tenant: its size with spans of its own, so that the charge does not depend on other jobs.
+const RECORD_BYTES: usize = Job::FIXED_BYTES + SharedProfile::SPANS_BYTES;
 
 /// What a job with these extras takes beside its payload. Every other extra counts here, whatever its tag.
 pub(super) fn record_bytes(extras: &Extras<'_>) -> usize {
