@@ -230,6 +230,7 @@ impl CommandTable {
     }
 
     /// The command with this name, in any case.
+    #[inline]
     pub fn find(&self, name: &[u8]) -> Option<&'static CommandSpec> {
         if self.hidden == 0 {
             return lookup(name);

@@ -98,7 +98,11 @@ impl JobTable {
     /// Makes a record for this table, which shares its profile with alike jobs.
     #[inline(always)]
     pub(super) fn build(&mut self, job: NewJob, now: UnixMillis) -> Job {
-        job.pack(now, |fields| self.profiles.for_new_job(fields))
+        job.pack(
+            now,
+            #[inline(always)]
+            |fields| self.profiles.for_new_job(fields),
+        )
     }
 
     /// A job, for changes that may need another profile.

@@ -250,9 +250,9 @@ impl Store {
     #[inline(always)]
     pub(crate) fn is_short_of_memory(&self) -> bool {
         let max = self.rt.settings.maxmemory;
-        let may_be_short =
-            || self.memory_with(self.queues.settled_bytes()).saturating_add(LEAST_HEADROOM) > max / 4;
-        max > 0 && may_be_short() && self.is_above_limit()
+        max > 0
+            && self.memory_with(self.queues.settled_bytes()).saturating_add(LEAST_HEADROOM) > max / 4
+            && self.is_above_limit()
     }
 
     #[inline(never)]

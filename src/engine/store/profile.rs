@@ -36,10 +36,26 @@ pub(super) struct Profile {
     pub(super) replicate: u8,
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug)]
 struct Counted {
     profile: Profile,
     spans: Users,
+    /// Stands for the address in hashes, so that the cache is deterministic.
+    serial: u32,
+}
+
+impl PartialEq for Counted {
+    fn eq(&self, other: &Counted) -> bool {
+        self.profile == other.profile
+    }
+}
+
+impl Eq for Counted {}
+
+impl Hash for Counted {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.profile.hash(state);
+    }
 }
 
 impl Pooled for Counted {
@@ -49,7 +65,6 @@ impl Pooled for Counted {
     }
 }
 
-/// Equal by address. It hashes by content, so that the cache is deterministic.
 #[derive(Debug)]
 struct ByAddress(Arc<Counted>);
 
@@ -63,7 +78,7 @@ impl Eq for ByAddress {}
 
 impl Hash for ByAddress {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.hash(state);
+        self.0.serial.hash(state);
     }
 }
 
@@ -82,7 +97,7 @@ impl Pooled for Spans {
     }
 }
 
-const _: () = assert!(Spans::BYTES == 48);
+const _: () = assert!(Spans::BYTES == 48 && Counted::BYTES == 96);
 
 /// All that a [`SharedProfile`] says.
 #[derive(Clone, Copy)]
@@ -99,8 +114,8 @@ impl Fields {
         (spans.life, spans.delay) == (self.life, self.delay) && spans.profile.0.profile == self.profile
     }
 
-    fn spans(&self, share: impl FnOnce(Counted) -> Arc<Counted>) -> Spans {
-        let profile = ByAddress(share(Counted { profile: self.profile, spans: Users::default() }));
+    fn spans(&self, serial: u32, share: impl FnOnce(Counted) -> Arc<Counted>) -> Spans {
+        let profile = ByAddress(share(Counted { profile: self.profile, spans: Users::default(), serial }));
         Spans { life: self.life, delay: self.delay, profile, jobs: Users::default() }
     }
 }
@@ -115,7 +130,7 @@ impl SharedProfile {
 
     /// Shared with nobody.
     pub(super) fn new(fields: Fields) -> SharedProfile {
-        SharedProfile(Arc::new(fields.spans(Arc::new)))
+        SharedProfile(Arc::new(fields.spans(0, Arc::new)))
     }
 
     #[inline(always)]
@@ -146,6 +161,7 @@ pub(super) struct Profiles {
     last_new: Hint,
     last_changed: Hint,
     last_profile: Hint,
+    serial: u32,
 }
 
 impl Profiles {
@@ -157,6 +173,7 @@ impl Profiles {
             last_new: none,
             last_changed: none,
             last_profile: none,
+            serial: 0,
         }
     }
 
@@ -193,7 +210,8 @@ impl Profiles {
 
     #[inline(never)]
     fn share(&mut self, fields: &Fields, is_new: bool) -> SharedProfile {
-        let spans = fields.spans(|counted| match self.profiles.at(self.last_profile) {
+        self.serial = self.serial.wrapping_add(1);
+        let spans = fields.spans(self.serial, |counted| match self.profiles.at(self.last_profile) {
             Some(last) if **last == counted => last.clone(),
             _ => self.profiles.share(counted, &mut self.last_profile),
         });

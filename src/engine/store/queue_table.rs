@@ -191,6 +191,12 @@ impl QueueTable {
 
     pub(crate) fn find(&self, name: &[u8]) -> Option<QueueId> {
         let entries = &self.entries;
+        // The requests of a pipeline mostly name one queue.
+        if let Some(Some(last)) = entries.get(self.changing.0 as usize)
+            && *last.name.bytes() == *name
+        {
+            return Some(self.changing);
+        }
         self.index
             .find(self.hash(name), |found| *entry(entries, found.id).name.bytes() == *name)
             .map(|found| found.id)
