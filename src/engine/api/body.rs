@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use slimmer_box::SlimmerBox;
-
 use crate::types::{Body, BodyArg, SpilledBody};
 
-/// A body on its way into a record. The length of a small one takes two bytes.
+/// A body on its way into a record. The length of a small one fits into two bytes.
 pub(crate) enum JobBody {
-    Small(SlimmerBox<[u8], u16>),
+    Small(Box<[u8]>),
     Shared(Arc<Vec<u8>>),
     Spilled(SpilledBody),
 }
@@ -80,7 +78,7 @@ impl From<Body> for JobBody {
             Body::Small(bytes) if bytes.len() > usize::from(u16::MAX) => {
                 JobBody::Shared(Arc::new(bytes.into()))
             }
-            Body::Small(bytes) => JobBody::Small(SlimmerBox::from_box(bytes)),
+            Body::Small(bytes) => JobBody::Small(bytes),
             Body::Shared(bytes) => JobBody::Shared(bytes),
         }
     }

@@ -36,7 +36,7 @@ impl Content {
     #[inline(always)]
     pub(super) fn new(inline: Inline, body: JobBody) -> Content {
         match body {
-            JobBody::Small(bytes) => Content::Small(inline, bytes),
+            JobBody::Small(bytes) => Content::Small(inline, SlimmerBox::from_box(bytes)),
             JobBody::Shared(bytes) => Content::Shared(inline, bytes),
             JobBody::Spilled(at) => Content::Spilled { inline, offset: at.offset, len: at.len },
         }
