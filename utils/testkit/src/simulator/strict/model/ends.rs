@@ -17,10 +17,15 @@ impl<'a> Model<'a> {
         };
         for (index, family) in self.families.iter().enumerate() {
             let is_confirmed = self.is_confirmed(index);
+            // A job is delivered "until its TTL, a command or a queue policy ends it".
+            let is_ended = || {
+                is_named(family, &["DELJOB", "CANCEL"])
+                    || self.is_purged(family.queue, index, family.sent, self.history.end)
+            };
             if is_confirmed
                 && family.jobs.is_empty()
                 // The census does not see an ASYNC job that its node is still placing elsewhere.
-                && !(family.has("ASYNC") && is_named(family, &["DELJOB", "CANCEL"]))
+                && !(family.has("ASYNC") && is_ended())
                 && !self.has_arrived(index, family.queue, (family.sent, family.finished), None)
             {
                 let text = format!("no node ever stored the job that was added to {}", family.queue);
