@@ -9,6 +9,9 @@ use super::families::{Family, Source};
 use super::origins::{Entry, Origin};
 use super::{Model, SKEW, Tracked, matches, passes};
 
+/// "With `ASYNC`, it keeps the job if nobody confirms within a second."
+const PLACING: u64 = SECOND;
+
 impl<'a> Model<'a> {
     pub(super) fn check_ends(&self) -> BTreeMap<&'static str, u64> {
         let mut ends = BTreeMap::new();
@@ -19,8 +22,9 @@ impl<'a> Model<'a> {
             let is_confirmed = self.is_confirmed(index);
             // A job is delivered "until its TTL, a command or a queue policy ends it".
             let is_ended = || {
+                let placed = self.timeline.settled(family.finished.min(self.history.end)) + PLACING;
                 is_named(family, &["DELJOB", "CANCEL"])
-                    || self.is_purged(family.queue, index, family.sent, self.history.end)
+                    || self.is_purged(family.queue, index, family.sent, placed)
             };
             if is_confirmed
                 && family.jobs.is_empty()
@@ -519,7 +523,10 @@ impl<'a> Model<'a> {
     /// A prepared job takes its key at the commit, unless another job, or that job's window, has it then.
     fn is_discarded_at_commit(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
-        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.may_be_root();
+        // "The first to commit runs. The other is discarded", also if a REPLAY at its time could explain it as well.
+        let may_be_added =
+            job.origins.iter().any(|entry| entry.origin == Origin::Producer && !entry.fanned_out);
+        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && may_be_added;
         // "A key or a schedule's time has one job", so of the jobs of two sides only one is committed.
         let is_committed = |other: &Tracked<'a>| other.effective(&["ENQUEUE"]).any(|call| call.sent <= at);
         let is_rival =

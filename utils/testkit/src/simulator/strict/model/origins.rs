@@ -133,6 +133,13 @@ impl<'a> Model<'a> {
                 );
             }
         }
+        // "If neither arrives within the 30 seconds, the server adds a status check", also for a job that ends before any node
+        // has shown it, and whose producer therefore got no ID.
+        let is_unseen = family.id.is_none() && self.members(index).all(|job| job.queue != family.queue);
+        if let Some(first) = family.option("PREPARED").map(duration).filter(|_| is_unseen) {
+            let during = (family.sent + first, family.finished.saturating_add(SKEW));
+            push(Origin::StatusCheck, &format!("{}.check", family.queue), during, None);
+        }
         self.add_fan_out(index, &mut entries, 0);
         // A job can be distributed, dropped or dead-lettered before any node has shown it.
         let count = entries.len();

@@ -216,13 +216,14 @@ impl<'a> Model<'a> {
                         .origins
                         .iter()
                         .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
-                    // "A dead letter created while holders are down lacks replicas until they return", and a purge or a limit has
-                    // taken those of its source. A moved job is only "as safe as [its] source" too.
+                    // "A dead letter created while holders are down lacks replicas until they return", and a purge, a limit or a
+                    // cancellation has taken those of its source. A moved job is only "as safe as [its] source" too.
                     let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
                     let lost_its_source = (job.dead_from.is_some() || job.may_be_from(Origin::Move))
                         && sources.any(|source| {
                             self.is_purged(&source.queue, index, source.created, at)
                                 || self.is_dropped(source, at)
+                                || self.end_of(source, at) == Some("cancelled")
                         });
                     (job.attribute("prepared-job").is_some() || is_bound_letter || lost_its_source)
                         && !self.timeline.is_quiet(job.born(), job.born())
