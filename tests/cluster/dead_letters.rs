@@ -318,3 +318,15 @@ fn after_a_restart_the_letter_still_goes_ahead_of_the_end_of_its_job() {
     net.run_until(Millis(30_000), is_over).expect("the node hears that the job is over");
     assert!(net.show(other, &letter, "state").is_some());
 }
+
+#[test]
+fn a_job_with_one_replica_that_expires_in_its_first_lease_on_another_node_has_one_letter() {
+    let mut net = Net::cluster(3);
+    net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 TTL 6 MAXDELIVERIES 2");
+    net.run(Millis(4000));
+    assert!(net.say(1, "GETJOB TIMEOUT 900 LEASE 5s FROM q").contains("hello"));
+    for span in [2100, 10_000] {
+        net.run(Millis(span));
+        assert_eq!(waiting(&mut net, "q.dead").len(), 1);
+    }
+}

@@ -145,11 +145,13 @@ pub(super) fn dead_letter_expired(
     if !is_wanted || !is_responsible && job.is_at_most_once() {
         return false;
     }
-    // No other holder knows of a first delivery from this node.
-    if is_responsible || !is_expected && !has_failed {
+    let is_recent = store.rt.now.since(job.expires_at()) < RECENT_EXPIRY;
+    // The other holders may not know of a first delivery from this node. Whoever has only heard of one waits for its owner.
+    let may_know_alone = !is_expected && !has_failed && (job.phase == Phase::Leased || !is_recent);
+    if is_responsible || may_know_alone {
         let letter = admit_letter(store, replicator, index, Death::Expired);
         replicator.create(store, letter, Then::Nothing, out);
-    } else if store.rt.now.since(job.expires_at()) < RECENT_EXPIRY {
+    } else if is_recent {
         let confirmed = job.replicas().confirmed();
         let letter = admit_letter(store, replicator, index, Death::Expired);
         let letter = store.make(letter);
