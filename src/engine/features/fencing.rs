@@ -171,7 +171,9 @@ impl Forwards {
             store.rt.blocked.insert(client, WaitsFor::Nodes);
         }
         let request = self.rounds.begin(Some(worker), asked, asked, deadline);
-        self.rounds.reply(request, NodeIndex::MYSELF, |_| {});
+        if let Some(gathered) = self.rounds.reply(request, NodeIndex::MYSELF, |_| {}) {
+            return self.end_forward(store, gathered, out);
+        }
         store.rt.work_by(deadline);
         store.nodes.send_if_supported(asked, &Message::Forward { job: id, request, command }, out);
     }
@@ -217,8 +219,8 @@ impl Forwards {
         };
         let Some(mut worker) = worker else { return };
         // A member without a link may be restarting, with the job in its AOF. A node that joins does not know all members yet.
-        let able = store.nodes.members().intersection(store.nodes.those_maybe_with(Features::EXTENSIONS));
-        worker.was_silent |= !silent.is_empty() || !peers(store).contains_all(able) || store.rt.is_joining;
+        worker.was_silent |=
+            !silent.is_empty() || !peers(store).contains_all(possible_peers(store)) || store.rt.is_joining;
         let legacy = if silent.is_empty() {
             silent
         } else {
@@ -363,9 +365,14 @@ fn peers(store: &Store) -> NodeSet {
     store.nodes.responsive().intersection(store.nodes.those_with(Features::EXTENSIONS))
 }
 
+/// The members that take forwarded commands when they can be reached.
+fn possible_peers(store: &Store) -> NodeSet {
+    store.nodes.members().intersection(store.nodes.those_maybe_with(Features::EXTENSIONS))
+}
+
 /// Whether only another node can check a token of this job.
 fn needs_holder(store: &Store, id: &JobId) -> bool {
-    !peers(store).is_empty() && !store.remembers(id)
+    !possible_peers(store).is_empty() && !store.remembers(id)
 }
 
 /// A worker's command as it is forwarded, or kept while its job is acquired.
