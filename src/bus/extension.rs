@@ -21,6 +21,7 @@ const DIGEST: Tag = Tag(1000);
 /// The field of a message that names a node.
 const NODE: Tag = Tag(1100);
 const CAUSE: Tag = Tag(1101);
+const OTHER_JOB: Tag = Tag(1102);
 
 /// No span in a message is longer, so that adding one to a time cannot overflow: about 35,000 years.
 const LONGEST_SPAN: u64 = 1 << 50;
@@ -62,7 +63,8 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::Progress { job, earlier_attempts, ref text } => {
             (job, with(30, earlier_attempts, PROGRESS, text))
         }
-        Message::NeedBody { job } => (job, plain(34, 0)),
+        Message::NeedBody { job, lacking: None } => (job, plain(34, 0)),
+        Message::NeedBody { job, lacking: Some(other) } => (job, with(34, 0, OTHER_JOB, other.bytes())),
         Message::LacksReplicas { job } => (job, plain(35, 0)),
         Message::AskForgotten { node } => (NO_JOB, with(36, 0, NODE, node.bytes())),
         Message::Forgotten { node } => (NO_JOB, with(37, 0, NODE, node.bytes())),
@@ -117,7 +119,10 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         25 => Message::Shipped { queue: extras.get(ENDED_IN)?.to_vec().into(), is_partial: number != 0 },
         26 => Message::OrderIncomplete { request: number, cause: extras.number(CAUSE)? },
         30 => Message::Progress { job, earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() },
-        34 => Message::NeedBody { job },
+        34 => {
+            let lacking = extras.get(OTHER_JOB).map(|id| id.try_into().map(JobId::from_bytes));
+            Message::NeedBody { job, lacking: lacking.transpose().ok()? }
+        }
         35 => Message::LacksReplicas { job },
         36 => Message::AskForgotten { node: node()? },
         37 => Message::Forgotten { node: node()? },
@@ -151,7 +156,8 @@ mod tests {
             Message::InTransit { job },
             Message::Progress { job, earlier_attempts: 2, text: b"half".to_vec() },
             Message::LacksReplicas { job },
-            Message::NeedBody { job },
+            Message::NeedBody { job, lacking: None },
+            Message::NeedBody { job, lacking: Some(NO_JOB) },
             Message::AskForgotten { node },
             Message::Forgotten { node },
             Message::Ended { job, reason: EndReason::Unanswered },

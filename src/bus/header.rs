@@ -100,11 +100,11 @@ impl Features {
     pub(crate) const QUEUE_CONTROLS: Features = Features(1 << 20);
     /// Takes no replicas for now: it is short of memory or disk space.
     pub(crate) const FULL: Features = Features(1 << 21);
-    /// Reads replicas that refer to an earlier body of their batch.
-    pub(crate) const REPEATED_BODIES: Features = Features(1 << 22);
+    /// Reads replicas that name another job in place of their body. The bit before it belonged to an encoding of 0.5.
+    pub(crate) const BODY_REFERENCES: Features = Features(1 << 23);
     /// What this version announces in any case.
     pub const OURS: Features =
-        Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 22);
+        Features(1 | 2 | 4 | 16 | 32 | 64 | 128 | 1024 | 4096 | 1 << 16 | 1 << 20 | 1 << 23);
     /// All that this version knows.
     pub const ALL: Features = Features(Features::OURS.0 | Features::DISK.0);
 

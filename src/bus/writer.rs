@@ -1,6 +1,6 @@
 //! Messages to the bytes of one link, in the dialect that the peer understands.
 
-use super::batch::{self, BatchBodies, Replica};
+use super::batch;
 use super::checksum;
 use super::cluster_mark::ClusterMark;
 use super::encode::{Reader, encode, encode_your_jobs};
@@ -30,7 +30,6 @@ const YOURJOBS_BYTES: usize = 16 * 1024 * 1024;
 // A job that takes all that clients can give still fits, behind a batch that is almost full.
 const _: () = assert!(
     BATCH_BYTES
-        + Replica::MAX_BODY
         + HEADER_LEN
         + 8
         + JobImage::MIN_LEN
@@ -57,7 +56,6 @@ pub struct FrameWriter {
     start: usize,
     /// The batch that is not closed yet; it ends with the buffer.
     batch: Option<Batch>,
-    bodies: BatchBodies,
     peer: Option<Features>,
     frames: u64,
     mark: Option<ClusterMark>,
@@ -119,7 +117,7 @@ impl FrameWriter {
         // Most messages are of these kinds, and follow others of their turn.
         let is_frequent = match message {
             Message::Notice { .. } => true,
-            Message::ReplJob { job, .. } => !job.id.may_be_derived(),
+            Message::ReplJob { job, .. } => !job.body.bytes().is_empty(),
             Message::End { .. } => self.peer_has(Features::OWNERSHIP),
             _ => false,
         };
@@ -159,11 +157,11 @@ impl FrameWriter {
                 true
             }
             _ if message.needs().is_some_and(|feature| !self.peer_has(feature)) => false,
-            _ if let Some(replica) = Replica::of(message)
-                && self.speaks(header, Features::BATCH.and(Features::REPEATED_BODIES)) =>
+            // The link may have been replaced since the replica was made, and this peer would take its body for empty.
+            Message::ReplJob { job, .. } | Message::SyncJob { job }
+                if job.extras.body_reference().is_some() && !self.peer_has(Features::BODY_REFERENCES) =>
             {
-                self.push_replica(header, replica, now);
-                true
+                false
             }
             _ if self.batch.is_some() || self.speaks(header, Features::BATCH) => {
                 self.open_batch(header, now);
@@ -276,18 +274,6 @@ impl FrameWriter {
         encoded
     }
 
-    fn push_replica(&mut self, header: &Header, replica: Replica<'_>, now: UnixMillis) {
-        let open = self.batch.map_or(&[][..], |batch| &self.buffer[batch.start..]);
-        let found = self.bodies.find(replica, open);
-        if found.is_none() && open.len() >= BATCH_BYTES {
-            self.close_batch();
-        }
-        self.open_batch(header, now);
-        let start = self.batch.expect("it was just opened").start;
-        self.bodies.encode((replica, found), self.peer.unwrap_or_default(), now, (&mut self.buffer, start));
-        self.close_long_batch();
-    }
-
     fn push_jobs(&mut self, header: &Header, jobs: &[JobImage<'_>], now: UnixMillis) {
         let mut rest = jobs;
         loop {
@@ -323,14 +309,13 @@ impl FrameWriter {
 
     fn close_long_batch(&mut self) {
         let len = self.batch.map_or(0, |batch| self.buffer.len() - batch.start);
-        if len >= BATCH_BYTES && len - self.bodies.last_len() >= BATCH_BYTES {
+        if len >= BATCH_BYTES {
             self.close_batch();
         }
     }
 
     fn close_batch(&mut self) {
         if let Some(Batch { start, sealed }) = self.batch.take() {
-            self.bodies.clear();
             set_len(start, &mut self.buffer);
             if sealed {
                 checksum::seal(&mut self.buffer[start..]);

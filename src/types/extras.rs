@@ -14,6 +14,8 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use super::JobId;
+
 /// The number of a kind of extra. Numbers are never given to another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tag(pub u16);
@@ -183,6 +185,8 @@ pub const PRIORITY: Tag = Tag(23);
 pub(crate) const REPEATABLE: Tag = Tag(40);
 /// In a message only: what the sender of a replica knows of the job's owner.
 pub(crate) const OWNERSHIP: Tag = Tag(41);
+/// In a message only, in place of the body: a [`BodyReference`].
+pub(crate) const BODY_OF: Tag = Tag(45);
 /// In an owner's report only: a checksum of the queue's name, for a job whose ID does not determine its queue.
 pub(crate) const QUEUE_SUM: Tag = Tag(44);
 /// The name of the job's group.
@@ -223,6 +227,8 @@ pub const ENDED_IN: Tag = Tag(60);
 pub(crate) const RESULT_DROPPED: Tag = Tag(61);
 /// How many leases of the job have run out, eight bytes. Like the tags up to `REPLACES`, it is no field of SHOW.
 pub(crate) const TIMEOUTS: Tag = Tag(30);
+/// The attempts for which the job's two counters of 16 bits had no room.
+pub(crate) const MORE_ATTEMPTS: Tag = Tag(46);
 /// The DELAY that the producer gave, in a prepared job and in a replica that was sent with less of it left.
 pub(crate) const FIRST_DELAY: Tag = Tag(31);
 /// Of a dead letter: the RETRY that its job had of its own, for its redrive.
@@ -405,6 +411,7 @@ impl<'a> Extras<'a> {
             PREPARED,
             TOKEN,
             TIMEOUTS,
+            MORE_ATTEMPTS,
             DELIVERIES,
             FIRST_DELAY,
             TARGET_TTLS,
@@ -537,6 +544,25 @@ impl<'a> Iterator for Pairs<'a> {
 
     fn next(&mut self) -> Option<(&'a [u8], &'a [u8])> {
         Some((self.part()?, self.part()?))
+    }
+}
+
+/// The job whose body a replica has too. It travels as the job's ID and the body's length, in four bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BodyReference {
+    pub(crate) job: JobId,
+    pub(crate) len: u32,
+}
+
+impl Extras<'_> {
+    #[inline]
+    pub(crate) fn body_reference(&self) -> Option<BodyReference> {
+        let (job, len) = self.get(BODY_OF)?.split_first_chunk()?;
+        Some(BodyReference { job: JobId::from_bytes(*job), len: u32::from_le_bytes(len.try_into().ok()?) })
+    }
+
+    pub(crate) fn set_body_reference(&mut self, to: BodyReference) {
+        self.set(BODY_OF, &[&to.job.bytes()[..], &to.len.to_le_bytes()].concat());
     }
 }
 

@@ -6,7 +6,7 @@ use super::extras::SPILLED;
 use super::{Extras, JobId};
 
 /// Where a body is on this node's disk. It has no meaning on another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct SpilledBody {
     /// The number of the segment.

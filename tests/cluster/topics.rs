@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use disque::bus::Notice;
+use disque::bus::{Features, Notice};
 use disque::internals::Message;
 use disque::types::Millis;
 
@@ -183,4 +183,77 @@ fn twenty_queues_get_each_message_once_at_whichever_moment_its_node_is_killed() 
         let jobs: Vec<u32> = (0..20).map(|queue| length(1, queue) + length(2, queue)).collect();
         assert!(jobs == [3; 20] || (!is_confirmed && jobs == [2; 20]), "killed after {lives} ms: {jobs:?}");
     }
+}
+
+/// A cluster of three with two jobs of 100 kB in each of 50 bound queues, and a fourth node that has joined since.
+fn large_fan_out() -> Net {
+    let mut net = Net::cluster(3);
+    (0..50).for_each(|queue| _ = net.say(0, &format!("QBIND topic q{queue}")));
+    net.run(Millis(1000));
+    for letter in ["a", "b"] {
+        net.add_job(0, &format!("ADDJOB topic {} 0 REPLICATE 3", letter.repeat(100_000)));
+    }
+    let joined = net.add_node(3, net.nodes[0].settings);
+    net.meet(joined, 0);
+    net.run(Millis(10_000));
+    net
+}
+
+fn assert_serves_both_bodies(net: &mut Net, place: Place) {
+    for queue in 0..50 {
+        let jobs = net.say(place, &format!("GETJOB NOHANG COUNT 2 FROM q{queue}"));
+        assert!(["a", "b"].iter().all(|letter| jobs.contains(&letter.repeat(100_000))), "q{queue}");
+    }
+}
+
+#[test]
+fn a_drain_and_a_repair_send_each_body_of_a_topic_once() {
+    for is_drain in [true, false] {
+        let mut net = large_fan_out();
+        let before = net.traffic().1;
+        if is_drain {
+            net.say(0, "CLUSTER LEAVING yes");
+        } else {
+            net.kill(0);
+        }
+        net.run_until(Millis(60_000), |net| net.nodes[3].engine.job_count() == 100).expect("replicas");
+        net.run(Millis(2000));
+        // In a repair both survivors own jobs. Heartbeats and the rest of each replica take less than another body.
+        let sent = net.traffic().1 - before;
+        assert!(sent < if is_drain { 400_000 } else { 800_000 }, "{sent} bytes, drain: {is_drain}");
+        (0..3).for_each(|place| net.kill(place));
+        net.run(Millis(400_000));
+        assert_serves_both_bodies(&mut net, 3);
+    }
+}
+
+#[test]
+fn a_replica_that_names_a_job_which_has_not_arrived_is_sent_again_at_once() {
+    let mut net = large_fan_out();
+    let mut to_lose = 3;
+    net.lose = Some(Box::new(move |_, to, message| {
+        let has_body = matches!(message, Message::ReplJob { job, .. } if !job.body.bytes().is_empty());
+        let is_lost = to == 3 && has_body && to_lose > 0;
+        to_lose -= usize::from(is_lost);
+        is_lost
+    }));
+    net.say(0, "CLUSTER LEAVING yes");
+    net.run_until(Millis(900), |net| net.nodes[3].engine.job_count() >= 97).expect("no retry is awaited");
+    net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).expect("the drain ends");
+    assert!(net.delivered["NEEDBODY"] > 0);
+    (0..3).for_each(|place| net.kill(place));
+    net.run(Millis(400_000));
+    assert_serves_both_bodies(&mut net, 3);
+}
+
+#[test]
+fn a_node_of_an_earlier_version_gets_whole_replicas() {
+    let mut net = large_fan_out();
+    net.turn_old(3, Features::from_bits(Features::OURS.bits() & !(1 << 23)));
+    net.run(Millis(5000));
+    let before = net.traffic().1;
+    net.say(0, "CLUSTER LEAVING yes");
+    net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).expect("the drain ends");
+    assert!(net.traffic().1 - before > 100 * 100_000);
+    assert_serves_both_bodies(&mut net, 3);
 }

@@ -74,3 +74,32 @@ fn a_job_that_cannot_be_delivered_again_is_dead_lettered() {
         assert_eq!(dead_letters(&mut net, &[0]), 1, "{options}");
     }
 }
+
+#[test]
+fn tokens_keep_growing_when_the_counters_of_rc1_are_full() {
+    let mut net = Net::of(1);
+    let job = net.add_job(0, "ADDJOB q x 1000 RETRY 60");
+    for _ in 0..66_000 {
+        assert!(net.take(0, "q").is_some());
+        net.say(0, &format!("NACK {job} NOCOUNT"));
+    }
+    assert_eq!(fetch(&mut net, 0), "66001");
+    let other = net.add_node(1, net.nodes[0].settings);
+    net.meet(other, 0);
+    net.run(Millis(5000));
+    assert_eq!(net.say(other, &format!("NACK {job} TOKEN 66001 NOCOUNT")), ":1");
+    assert_eq!(fetch(&mut net, other), "66002");
+    assert!(net.say(0, &format!("ACKJOB {job} TOKEN 66001")).starts_with("-STALE"));
+    assert_eq!(net.say(0, &format!("ACKJOB {job} TOKEN 66002")), ":1");
+}
+
+#[test]
+fn a_node_that_reaches_no_other_does_not_call_a_token_stale_for_certain() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1 RETRY 600");
+    let ack = format!("ACKJOB {job} TOKEN {}", fetch(&mut net, 0));
+    (0..2).for_each(|other| net.cut(2, other));
+    net.run(Millis(30_000));
+    assert!(net.say(2, &ack).contains("did not answer"));
+    assert_eq!(net.say(0, &ack), ":1");
+}

@@ -128,6 +128,27 @@ fn the_store_sends_no_message() {
     }
 }
 
+/// The adapter for older nodes has the other kinds to itself.
+#[test]
+fn the_core_handles_a_bounded_number_of_message_kinds() {
+    let table = crate::pages::read("src/bus/message/table.rs");
+    let name = |text: &str| text.chars().take_while(char::is_ascii_alphanumeric).collect::<String>();
+    let rows = table
+        .lines()
+        .filter_map(|line| line.strip_prefix("    "))
+        .map(|row| format!("Message::{}", name(row)));
+    let notices = table.split("Notice::").skip(1).map(|rest| format!("Notice::{}", name(rest)));
+    let kinds: std::collections::BTreeSet<String> = rows.chain(notices).collect();
+    let core: Vec<_> =
+        lines().into_iter().filter(|(file, _)| !file.starts_with("replication/legacy/")).collect();
+    let is_named = |kind: &&String| {
+        let ends_there = |line: &str| line.split(kind.as_str()).skip(1).any(|rest| name(rest).is_empty());
+        *kind != "Message::Notice" && !kind.ends_with(':') && core.iter().any(|(_, line)| ends_there(line))
+    };
+    let handled: Vec<&String> = kinds.iter().filter(is_named).collect();
+    assert!((50..=62).contains(&handled.len()), "{} kinds: {handled:?}", handled.len());
+}
+
 #[test]
 fn every_layer_is_described() {
     let page =

@@ -24,11 +24,8 @@ pub(super) struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    pub(super) fn message(&mut self, message_kind: u16, flags: u8, batch: &'a [u8]) -> Taken<Message<'a>> {
+    pub(super) fn message(&mut self, message_kind: u16, flags: u8) -> Taken<Message<'a>> {
         Ok(match message_kind {
-            kind::REPLJOB | kind::SYNCJOB if flags & flag::BODY_APART != 0 => {
-                self.replica(message_kind, flags, batch)?
-            }
             kind::YOURJOBS => Message::YourJobs { jobs: self.jobs()? },
             kind::FAIL => Message::Fail { node: self.node()? },
             kind::NEEDJOBS => {

@@ -344,18 +344,7 @@ fn put_totals(totals: Totals, out: &mut Vec<u8>) {
     out.extend_from_slice(&totals.additional_deliveries.to_le_bytes());
 }
 
-#[inline]
 fn encode_job(job: &JobImage<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
-    encode_job_with(job, job.body.bytes(), peer, now, out);
-}
-
-pub(super) fn encode_job_with(
-    job: &JobImage<'_>,
-    body: &[u8],
-    peer: Features,
-    now: UnixMillis,
-    out: &mut Vec<u8>,
-) {
     let has_extras = !job.extras.is_empty() && peer.contains(Features::EXTRAS);
     assert!(job.state < 16, "a state of four bits, not {}", job.state);
     let mut fixed = [0; JOB_FIXED_LEN];
@@ -371,7 +360,7 @@ pub(super) fn encode_job_with(
     put_number(u64::from(job.nacks), out);
     put_number(u64::from(job.additional_deliveries), out);
     put_name(&job.queue, out);
-    put_name(body, out);
+    put_name(job.body.bytes(), out);
     put_nodes(&job.nodes, out);
     if has_extras {
         put_name(job.extras.bytes(), out);

@@ -61,7 +61,7 @@ impl<'a> Iterator for Entries<'a> {
                     }
                     Err(fault) => fault,
                 },
-                kind::REPLJOB if flags & flag::BODY_APART == 0 => match input.job() {
+                kind::REPLJOB => match input.job() {
                     Ok(job) => {
                         self.rest = input.rest;
                         return Some(Ok(Message::ReplJob {
@@ -71,7 +71,7 @@ impl<'a> Iterator for Entries<'a> {
                     }
                     Err(fault) => fault,
                 },
-                _ => match input.message(kind, flags, self.batch) {
+                _ => match input.message(kind, flags) {
                     Ok(message) => {
                         self.rest = input.rest;
                         return Some(Ok(message));

@@ -49,7 +49,7 @@
 //! | 66 ORDER     |                              | number of the order, 1 byte: 1 if the jobs end, a search |
 //! | 67 ORDERDONE |                              | number of the order, jobs: numbers |
 //!
-//! Kinds 21 and 55 to 60 are described in `ownership.rs`, and flag 2 of kinds 4 and 19 in `repeated.rs`.
+//! Kinds 21 and 55 to 60 are described in `ownership.rs`.
 //!
 //! Answers of KEYIS: 0 free, 1 free but the job ID was used, 2 ask again; 3 a job has the key and waits, 4 a worker has it,
 //! 5 it is over.
@@ -101,12 +101,10 @@ mod decode;
 mod encode;
 mod entries;
 mod ownership;
-mod repeated;
 
 pub(crate) use encode::encode;
 pub(super) use encode::{encode_your_jobs, put_with_length};
 pub(crate) use entries::Entries;
-pub(super) use repeated::{BatchBodies, Replica};
 
 /// Where the flags of a message begin.
 const FLAG_SHIFT: u32 = 5;
@@ -118,7 +116,6 @@ mod flag {
     pub(super) const TOTALS: u8 = 1;
     pub(super) const KNOWN: u8 = 1;
     pub(super) const DONE: u8 = 1;
-    pub(super) const BODY_APART: u8 = 2;
 }
 
 /// The bit beside the state that says that extras follow.

@@ -469,10 +469,12 @@ messages! {
         /// The job.
         job: JobId,
     } = "LACKSREPLICAS", EXTENSIONS, Immediate;
-    /// The sender holds the job and cannot read its body. The receiver is to send a replica.
+    /// The sender cannot read the job's body, or has none. The receiver is to send a replica.
     NeedBody {
         /// The job.
         job: JobId,
+        /// The job that a replica has named in place of its body, if the sender has neither.
+        lacking: Option<JobId>,
     } = "NEEDBODY", EXTENSIONS, Immediate;
     /// Jobs of the sender name a node that it knows as no member.
     AskForgotten {

@@ -5,7 +5,7 @@ use super::{ReplyContext, details, job_and_worker_with};
 use crate::engine::internal::{Effects, Reply};
 use crate::engine::{BodyRef, ClusterInfo, HelloNode, JobEnd, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
-use crate::types::extras::{ENDED, GROUP, RESULT, TOKEN};
+use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, RESULT, TOKEN};
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
 /// Appends the reply to the output. Rows of jobs lie in the effects among which the reply stands.
@@ -105,8 +105,9 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
         }
         if with.token {
             write::bulk(out.bytes_mut(), b"token");
-            let attempt = 1 + i64::from(row.nacks) + i64::from(row.additional_deliveries);
             let extras = effects.extras(row);
+            let counted = 1 + i64::from(row.nacks) + i64::from(row.additional_deliveries);
+            let attempt = extras.integer(MORE_ATTEMPTS).unwrap_or(0).saturating_add(counted);
             let token = extras.integer(TOKEN).filter(|_| extras.get(GROUP).is_some());
             write::int(out.bytes_mut(), token.unwrap_or(attempt));
         }

@@ -128,7 +128,7 @@ pub(crate) fn check_on_prepared(
     store.mark_changed(index, Change::Standing);
     if let Some(question) = question {
         let mut job = store.jobs.edit(index);
-        job.count(0, 1);
+        job.set_counters(job.nacks(), job.additional_deliveries().saturating_add(1));
         store.announce(index, Counts::NONE);
         add_status_check(store, replicator, index, question, out);
     }

@@ -8,7 +8,7 @@ use super::ends::collect;
 use super::ownership::{self, transfer};
 use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
-use super::{Replicator, batch_parts, create, legacy, offers, repair};
+use super::{Replicator, batch_parts, body_reference, create, legacy, offers, repair};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::Replication;
@@ -109,7 +109,7 @@ impl Replicator {
         if resend == Resend::No && !placement::needs_able_holders(store, index) {
             self.offer_by_copy(store, index);
         }
-        send_copies(store, index, wanted, resend, out);
+        send_copies(store, index, wanted, resend, NodeSet::EMPTY, out);
         if self.has_copies(store, index) {
             self.replicated(store, index, out);
         } else {
@@ -162,7 +162,7 @@ impl Replicator {
     pub(super) fn copy_in_background(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let wanted =
             u32::from(store.jobs[index].replicate()).saturating_sub(store.jobs[index].holders().len());
-        send_copies(store, index, wanted, Resend::No, out);
+        send_copies(store, index, wanted, Resend::No, NodeSet::EMPTY, out);
         self.verify_copies_later(store, index);
     }
 
@@ -195,7 +195,7 @@ impl Replicator {
         let missing =
             u32::from(store.jobs[index].replicate()).saturating_sub(store.jobs[index].holders().len());
         self.note_silence(store, index);
-        send_copies(store, index, missing.max(1), Resend::Unconfirmed, out);
+        send_copies(store, index, missing.max(1), Resend::Unconfirmed, NodeSet::EMPTY, out);
         plan_next_try(store, index, waiting);
     }
 
@@ -309,19 +309,35 @@ pub(crate) fn replication_deadline(store: &Store, timeout: Millis) -> UnixMillis
 /// Acknowledgements of RC1 compare how many holders there are and not who they are. New holders must therefore make
 /// themselves known to those that speak only its dialect, which one that speaks only that itself does not do.
 pub(super) fn copy_to_more(store: &mut Store, index: JobIndex, missing: u32, out: &mut Effects) {
-    let all_extended = legacy::rc1_holders(store, index).is_empty();
-    send_copies(
-        store,
-        index,
-        missing,
-        if all_extended { Resend::Unconfirmed } else { Resend::ToExtended },
-        out,
-    );
+    send_copies(store, index, missing, resend_of_existing(store, index), NodeSet::EMPTY, out);
 }
 
-/// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. True if
-/// there were any.
-fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, out: &mut Effects) -> bool {
+/// The same, and all other holders must confirm their copies again.
+pub(super) fn verify_and_copy_to_more(store: &mut Store, index: JobIndex, missing: u32, out: &mut Effects) {
+    let doubted = store.reset_confirmations(index);
+    send_copies(store, index, missing, resend_of_existing(store, index), doubted, out);
+}
+
+fn resend_of_existing(store: &Store, index: JobIndex) -> Resend {
+    if legacy::rc1_holders(store, index).is_empty() { Resend::Unconfirmed } else { Resend::ToExtended }
+}
+
+/// A holder could not use its copy.
+pub(super) fn send_copy_again(store: &mut Store, index: JobIndex, node: NodeIndex, out: &mut Effects) {
+    let round = Round { is_first: false, has_late_holder: false, doubted: NodeSet::EMPTY };
+    send_to(store, index, NodeSet::only(node), round, out);
+}
+
+/// Asks so many more nodes to keep a copy, as far as there are any, and tells all holders about them. `doubted` are as in
+/// [`Round`].
+fn send_copies(
+    store: &mut Store,
+    index: JobIndex,
+    wanted: u32,
+    resend: Resend,
+    doubted: NodeSet,
+    out: &mut Effects,
+) {
     let replication = replication_of(store, index);
     let candidates = placement::candidates(store, replication);
     let candidates = match resend {
@@ -345,15 +361,33 @@ fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, 
     let receivers = match (chosen.is_empty(), resend) {
         (false, _) => job.holders(),
         (true, Resend::Unconfirmed | Resend::ToExtended) => silent,
-        (true, Resend::No) => return false,
+        (true, Resend::No) => return,
     };
+    let is_first = resend == Resend::No;
     // A job that waits for its first copies has nothing to lose yet.
-    let late_holder = !chosen.is_empty() && resend != Resend::No && job.phase != Phase::Replicating;
-    let (confirmed, delay) = (job.replicas().confirmed(), delay_for_copies(store, index));
-    if late_holder {
+    let has_late_holder = !chosen.is_empty() && !is_first && job.phase != Phase::Replicating;
+    if has_late_holder {
         store.hold_replies(Hold::Policy);
     }
-    let moves_from_disk = resend != Resend::No && store.nodes.is_leaving() && store.has_file();
+    send_to(store, index, receivers, Round { is_first, has_late_holder, doubted }, out);
+}
+
+/// One sending of a job's copies.
+#[derive(Clone, Copy)]
+struct Round {
+    /// No other node has got the job yet.
+    is_first: bool,
+    /// The copies name a new holder, which this node must have logged before they leave.
+    has_late_holder: bool,
+    /// The holders that had confirmed their copies before this round.
+    doubted: NodeSet,
+}
+
+#[inline(always)]
+fn send_to(store: &mut Store, index: JobIndex, receivers: NodeSet, round: Round, out: &mut Effects) {
+    let (replication, late_holder) = (replication_of(store, index), round.has_late_holder);
+    let (confirmed, delay) = (store.jobs[index].replicas().confirmed(), delay_for_copies(store, index));
+    let moves_from_disk = !round.is_first && store.nodes.is_leaving() && store.has_file();
     let disks = if moves_from_disk { store.nodes.those_with(DISKS) } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(store.takers_of(index));
     let informed = if store.needs_report(index) {
@@ -361,29 +395,33 @@ fn send_copies(store: &mut Store, index: JobIndex, wanted: u32, resend: Resend, 
     } else {
         NodeSet::EMPTY
     };
+    let may_refer = !round.is_first || store.jobs[index].id.may_be_derived();
     for (receivers, with_report) in [(informed, true), (receivers.without(informed), false)] {
-        if receivers.is_empty() {
-            continue;
-        }
-        let image = store.image_of(index, delay, with_report, out);
+        let mut whole = None;
         for node in receivers.iter() {
             let no_reply = confirmed.contains(node);
-            let message = match replication {
-                Replication::OnDisk if !no_reply && candidates.contains(node) => {
-                    Outgoing::SyncJob { image, late_holder }
-                }
-                // The copy on the disk of this node goes, and its producer may have been promised one on a disk.
-                Replication::Sync if !no_reply && disks.contains(node) => {
-                    Outgoing::SyncJob { image, late_holder }
-                }
+            let is_for_disk = match replication {
+                _ if no_reply => false,
+                Replication::OnDisk if placement::candidates(store, replication).contains(node) => true,
                 // It has turned its file off meanwhile: its confirmation would prove nothing.
-                Replication::OnDisk if !no_reply => continue,
-                _ => Outgoing::ReplJob { image, no_reply, late_holder },
+                Replication::OnDisk => continue,
+                // The copy on the disk of this node goes, and its producer may have been promised one on a disk.
+                _ => disks.contains(node),
+            };
+            let has_replica = no_reply || round.doubted.contains(node);
+            let named = may_refer.then(|| body_reference::choose(store, index, node, has_replica)).flatten();
+            let image = match named {
+                Some(_) => store.image_naming(index, delay, with_report, named, out),
+                None => *whole.get_or_insert_with(|| store.image_of(index, delay, with_report, out)),
+            };
+            let message = if is_for_disk {
+                Outgoing::SyncJob { image, late_holder }
+            } else {
+                Outgoing::ReplJob { image, no_reply, late_holder }
             };
             store.nodes.send(node, message, out);
         }
     }
-    !chosen.is_empty()
 }
 
 /// How the copies of a job are to be made. Whether its producer waits for them is another question.

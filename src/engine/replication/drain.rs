@@ -238,10 +238,9 @@ impl Replicator {
             return;
         }
         let takers = takers(store);
-        store.reset_confirmations(index);
         let holders = store.jobs[index].holders().intersection(takers).len();
         let missing = copies_needed(store, index).saturating_sub(holders);
-        copy::copy_to_more(store, index, missing, out);
+        copy::verify_and_copy_to_more(store, index, missing, out);
         self.note_under_way(store, index);
     }
 

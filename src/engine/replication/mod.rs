@@ -4,6 +4,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod batch_parts;
+pub(crate) mod body_reference;
 pub(crate) mod cancel;
 pub(crate) mod copy;
 pub(crate) mod corrupt;

@@ -2,7 +2,7 @@
 
 use super::copy::{self, Confirm};
 use super::ends::collect;
-use super::{Replicator, batch_parts, cancel, legacy, offers};
+use super::{Replicator, batch_parts, body_reference, cancel, legacy, offers};
 use crate::bus::Notice;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::effect::{Effects, Hold};
@@ -62,6 +62,7 @@ impl Replicator {
             None if store.recently_removed.contains(&id, store.rt.now) => {
                 return collect::answer_for_the_gone(store, sender, id, out);
             }
+            None if body_reference::is_unresolved(store, sender, &image, out) => return,
             None => {
                 let others = store.rows_of(&image.nodes);
                 let index = self.keep_copy(store, sender, image, name, others);

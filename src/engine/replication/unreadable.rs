@@ -59,7 +59,11 @@ impl BodyRequests {
     pub(super) fn send_unsent(&mut self, store: &mut Store, node: NodeIndex, out: &mut Effects) {
         for (id, request) in self.open.iter_mut().filter(|(_, request)| request.unsent.contains(node)) {
             request.unsent.remove(node);
-            store.nodes.send_if_supported(NodeSet::only(node), &Message::NeedBody { job: *id }, out);
+            store.nodes.send_if_supported(
+                NodeSet::only(node),
+                &Message::NeedBody { job: *id, lacking: None },
+                out,
+            );
         }
     }
 }
@@ -80,7 +84,7 @@ impl Replicator {
             if !others.is_empty() && self.body_requests.admit(id, at, now) {
                 let unsent = others.without(store.nodes.linked());
                 self.body_requests.open.insert(id, Request { made: now, unsent });
-                store.nodes.send_if_supported(others, &Message::NeedBody { job: id }, out);
+                store.nodes.send_if_supported(others, &Message::NeedBody { job: id, lacking: None }, out);
             }
         }
     }
@@ -88,7 +92,10 @@ impl Replicator {
     /// A replica has arrived. Takes its body if that was requested.
     #[inline]
     pub(super) fn take_requested_body(&mut self, store: &mut Store, image: &JobImage<'_>) {
-        if !self.body_requests.open.is_empty() && self.body_requests.open.remove(&image.id).is_some() {
+        if !self.body_requests.open.is_empty()
+            && image.extras.body_reference().is_none()
+            && self.body_requests.open.remove(&image.id).is_some()
+        {
             replace_body(store, image);
         }
     }

@@ -18,7 +18,7 @@ use crate::engine::features::topics::fan_out;
 use crate::engine::internal::Engine;
 use crate::engine::replication::copy::Confirm;
 use crate::engine::replication::ends::collect;
-use crate::engine::replication::{legacy, outcome, outcome_transfer, unreadable};
+use crate::engine::replication::{body_reference, legacy, outcome, outcome_transfer, unreadable};
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex};
 
 impl Engine {
@@ -204,7 +204,10 @@ impl Engine {
             Message::Commit { jobs } => {
                 features.commands.commit_message(&mut Context { store, replicator, searches, out }, &jobs)
             }
-            Message::NeedBody { job } => unreadable::body_requested(store, sender, job, out),
+            Message::NeedBody { job, lacking: None } => unreadable::body_requested(store, sender, job, out),
+            Message::NeedBody { job, lacking: Some(other) } => {
+                body_reference::send_again(store, sender, job, other, out)
+            }
             Message::AskForgotten { node } => {
                 store.nodes.ask_forgotten_message(sender, node, store.rt.now, out)
             }

@@ -6,6 +6,7 @@ pub(crate) mod event;
 pub(crate) mod gather;
 pub(crate) mod handles;
 mod outbox;
+mod sent_bodies;
 
 use std::collections::VecDeque;
 
@@ -18,6 +19,7 @@ use blocked::Blocked;
 use effort::Effort;
 use event::Event;
 use outbox::Outbox;
+use sent_bodies::SentBodies;
 
 /// The surroundings of a step.
 pub(crate) struct Runtime {
@@ -31,6 +33,7 @@ pub(crate) struct Runtime {
     /// What the router has yet to deliver, in order.
     pub(crate) events: VecDeque<Event>,
     pub(crate) outbox: Outbox,
+    pub(crate) sent_bodies: SentBodies,
     /// Until then there is no background work to do.
     pub(crate) work_at: UnixMillis,
     pub(crate) effort: Effort,
@@ -46,9 +49,21 @@ impl Runtime {
         let table_seed = ids.next_u64();
         let blocked = Blocked::new(table_seed);
         let (events, work_at, effort) = (VecDeque::new(), UnixMillis::NEVER, Effort::default());
-        let (outbox, is_joining) = (Outbox::default(), false);
+        let (outbox, sent_bodies, is_joining) = (Outbox::default(), SentBodies::default(), false);
         (
-            Runtime { settings, now, ids, rng, blocked, events, outbox, work_at, effort, is_joining },
+            Runtime {
+                settings,
+                now,
+                ids,
+                rng,
+                blocked,
+                events,
+                outbox,
+                sent_bodies,
+                work_at,
+                effort,
+                is_joining,
+            },
             table_seed,
         )
     }

@@ -10,14 +10,14 @@ use super::Store;
 use super::journal::Change;
 use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
-use super::progress::earlier_attempts;
+use crate::bus::Counts;
 use crate::engine::runtime::handles::JobIndex;
 use crate::types::attempts::{self, FailedAttempt, FailureCause};
-use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, TIMEOUTS, Tag};
+use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, MORE_ATTEMPTS, TIMEOUTS, Tag};
 use crate::types::{Extras, JobId};
 
 /// The extras that change when a job fails. The AOF can hold them in a record of their own.
-pub(super) const FAILURE_TAGS: [Tag; 4] = [TIMEOUTS, DELIVERIES, LAST_ERROR, HISTORY];
+pub(super) const FAILURE_TAGS: [Tag; 5] = [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR, HISTORY];
 /// From this length on, a body is not logged again with each failure. Shorter ones are, since 0.4.0 reads only that form.
 const LARGE_BODY: usize = 4096;
 
@@ -34,6 +34,26 @@ impl Store {
         let timeouts = extras.number(TIMEOUTS).unwrap_or(0);
         let reports = timeouts.saturating_add(u64::from(job.nacks()) + u64::from(is_failing));
         u32::try_from(reports.min(extras.number(DELIVERIES).unwrap_or(u64::MAX))).unwrap_or(u32::MAX)
+    }
+
+    /// How many attempts came before the current one, or before the next if the job waits.
+    pub(crate) fn earlier_attempts(&self, index: JobIndex) -> u64 {
+        let (job, more) = (&self.jobs[index], self.jobs.extras_at(index).number(MORE_ATTEMPTS));
+        more.unwrap_or(0).saturating_add(u64::from(job.nacks()) + u64::from(job.additional_deliveries()))
+    }
+
+    /// An attempt is over, so the next one has a higher token.
+    #[inline(never)]
+    pub(crate) fn count_attempt(&mut self, index: JobIndex, counts: Counts) {
+        let mut job = self.jobs.edit(index);
+        let nacks = job.nacks().checked_add(counts.nack.into());
+        if let Some((nacks, others)) =
+            nacks.zip(job.additional_deliveries().checked_add(counts.delivery.into()))
+        {
+            return job.set_counters(nacks, others);
+        }
+        let more = self.jobs.extras_at(index).number(MORE_ATTEMPTS).unwrap_or(0).saturating_add(1);
+        self.record_failure(index, MORE_ATTEMPTS, &more.to_le_bytes());
     }
 
     /// The job has failed under a delivery limit: its deliveries are counted from now on.
@@ -78,7 +98,7 @@ impl Store {
         if job.phase == Phase::HandingOff || (job.is_at_most_once() && history.is_some()) {
             return;
         }
-        let attempt = u32::try_from(earlier_attempts(job) + 1).unwrap_or(u32::MAX);
+        let attempt = u32::try_from(self.earlier_attempts(index) + 1).unwrap_or(u32::MAX);
         let failure = FailedAttempt { attempt, at: self.rt.now, cause, reason };
         let history = attempts::appended(history.unwrap_or_default(), failure);
         self.record_failure(index, HISTORY, &history);
@@ -143,7 +163,7 @@ impl Store {
         if let Some(history) = other.get(HISTORY) {
             self.merge_history(index, history);
         }
-        for tag in [TIMEOUTS, DELIVERIES, LAST_ERROR] {
+        for tag in [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR] {
             let own = self.jobs.extras(&self.jobs[index]);
             let is_news =
                 if tag != LAST_ERROR { other.number(tag) > own.number(tag) } else { own.get(tag).is_none() };

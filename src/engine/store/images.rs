@@ -4,15 +4,17 @@ use super::Store;
 use super::job::JobFlags;
 use super::phase::Phase;
 use crate::bus::internal::JobReport;
+use crate::engine::api::body::BodyView;
 use crate::engine::api::effect::{Effects, Image, ImageFields};
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::types::extras::{
-    DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, OWNERSHIP, PROGRESS, QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
+    BodyReference, DELIVERIES, FIRST_DELAY, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, OWNERSHIP, PROGRESS,
+    QUEUE_SUM, TIMEOUTS, TOKEN, Tag,
 };
-use crate::types::{Extras, NodeSet, Span32};
+use crate::types::{Extras, JobId, NodeSet, Span32};
 
 /// The extras that the owner changes while a job lives.
-const CHANGING: [Tag; 6] = [TIMEOUTS, DELIVERIES, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
+const CHANGING: [Tag; 7] = [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
 
 impl Store {
     /// The nodes that a job can be sent to now, with everything that it has. On a new link a node is spoken to as one of RC1
@@ -75,6 +77,18 @@ impl Store {
         with_report: bool,
         out: &mut Effects,
     ) -> Image {
+        self.image_naming(index, delay, with_report, None, out)
+    }
+
+    /// The same, without the body if the receiver is to take that of the job `body_of`.
+    pub(crate) fn image_naming(
+        &self,
+        index: JobIndex,
+        delay: Span32,
+        with_report: bool,
+        body_of: Option<JobId>,
+        out: &mut Effects,
+    ) -> Image {
         let job = &self.jobs[index];
         let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
         let fields = ImageFields {
@@ -94,7 +108,7 @@ impl Store {
         // The receiver sees only what is left of the delay, but needs all of it to tell when half of the job's life is over.
         let is_long = job.delay().millis().0 > job.expires_at().since(job.ctime.millis()).0 / 100;
         let with_delay = delay != job.delay() && is_long && extras.get(FIRST_DELAY).is_none();
-        if !with_delay && !with_report {
+        if !with_delay && !with_report && body_of.is_none() {
             return out.add_image(fields, queue, job.body(), nodes, extras);
         }
         let mut extras = extras.clone();
@@ -104,6 +118,8 @@ impl Store {
         if with_report {
             extras.set(OWNERSHIP, &self.report_of(index).to_bytes(self.rt.now));
         }
-        out.add_image(fields, queue, job.body(), nodes, &extras)
+        let Some(other) = body_of else { return out.add_image(fields, queue, job.body(), nodes, &extras) };
+        extras.set_body_reference(BodyReference { job: other, len: job.body().len() as u32 });
+        out.add_image(fields, queue, BodyView::Small(b""), nodes, &extras)
     }
 }

@@ -283,13 +283,6 @@ impl JobMut<'_> {
         }
     }
 
-    /// Adds to both counters, which stop at their highest value.
-    #[inline]
-    pub(crate) fn count(&mut self, nacks: u16, additional_deliveries: u16) {
-        let deliveries = self.additional_deliveries().saturating_add(additional_deliveries);
-        self.set_counters(self.nacks().saturating_add(nacks), deliveries);
-    }
-
     #[inline(always)]
     pub(super) fn set_holders(&mut self, holders: NodeSet) {
         if self.holders() != holders {

@@ -4,7 +4,6 @@
 //! the append-only file, and is dropped when there is no room for it.
 
 use super::Store;
-use super::job::Job;
 use super::memory::meter::{Cost, Purpose};
 use super::phase::Phase;
 use crate::engine::runtime::handles::JobIndex;
@@ -14,8 +13,10 @@ use crate::types::extras::{MAX_PROGRESS, PROGRESS};
 impl Store {
     /// A legacy node passes on a report. It may arrive after the next attempt has begun.
     pub(crate) fn progress_message(&mut self, id: JobId, attempts_before: u64, text: &[u8]) {
-        let is_current = |job: &Job| job.phase != Phase::Ended && earlier_attempts(job) <= attempts_before;
-        if let Some(index) = self.jobs.find(&id).filter(|index| is_current(&self.jobs[*index])) {
+        let is_current = |index: &JobIndex| {
+            self.jobs[*index].phase != Phase::Ended && self.earlier_attempts(*index) <= attempts_before
+        };
+        if let Some(index) = self.jobs.find(&id).filter(is_current) {
             self.set_progress(index, text);
         }
     }
@@ -50,8 +51,4 @@ impl Store {
         self.check_room(Purpose::Progress, &self.policy(self.jobs[index].queue), Cost::payload(bytes)).is_ok()
             && self.disk.take_for_text(bytes)
     }
-}
-
-pub(crate) fn earlier_attempts(job: &Job) -> u64 {
-    u64::from(job.nacks()) + u64::from(job.additional_deliveries())
 }

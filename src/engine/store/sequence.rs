@@ -106,8 +106,7 @@ impl Store {
         // While the job waits here, the worker of the attempt before is still the last one. But it has no lease to renew.
         let is_unclaimed =
             !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
-        let attempts_before = u64::from(job.nacks()) + u64::from(job.additional_deliveries());
-        token == 0 || token.saturating_add(is_unclaimed.into()) > attempts_before
+        token == 0 || token.saturating_add(is_unclaimed.into()) > self.earlier_attempts(index)
     }
 }
 

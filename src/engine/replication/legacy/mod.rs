@@ -14,7 +14,6 @@ use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::phase::Phase;
-use crate::engine::store::progress::earlier_attempts;
 use crate::types::extras::{COMMITTED, DELIVERIES, LAST_ERROR, PROGRESS, TIMEOUTS};
 use crate::types::ownership::{Ownership, Stage};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32};
@@ -104,7 +103,7 @@ pub(super) fn announce(
     let (id, stage, left) = (job.id, job.stage(), job.requeue_at().since(store.rt.now));
     let totals = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
     let (phase, is_long, attempts) =
-        (job.phase, left > job.patience() && !job.is_at_most_once(), earlier_attempts(job));
+        (job.phase, left > job.patience() && !job.is_at_most_once(), store.earlier_attempts(index));
     let (extras, queued) = (store.jobs.extras(job).clone(), Notice::Queued { counts, totals: Some(totals) });
     let mut failures = Extras::NONE;
     extras

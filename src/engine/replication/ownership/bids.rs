@@ -313,8 +313,8 @@ impl Replicator {
         let mut job = store.jobs.edit(index);
         // See `Job::may_have_fanned_out`.
         job.set_counters(job.nacks().max((is_for_topic && !is_certain).into()), job.additional_deliveries());
-        job.count(0, counts.delivery.into());
-        if counts.delivery || may_be_running && job.has_announcing_owner() {
+        store.count_attempt(index, counts);
+        if counts.delivery || may_be_running && store.jobs[index].has_announcing_owner() {
             store.bring_forward(index, now);
         } else if stage == Stage::HandingOff {
             store.bring_forward(index, now + HAND_OFF_GRACE);

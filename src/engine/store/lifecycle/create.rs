@@ -4,7 +4,7 @@ use rand::Rng as _;
 
 use super::Cause;
 use super::due::Due;
-use crate::engine::api::body::JobBody;
+use crate::engine::api::body::{BodyView, JobBody};
 use crate::engine::api::request::Replication;
 use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -14,7 +14,9 @@ use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
 use crate::engine::store::replica_set::ReplicaSet;
 use crate::engine::store::tag_set::TagSet;
-use crate::types::extras::{GROUP, KEEP, OWNERSHIP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW};
+use crate::types::extras::{
+    BODY_OF, GROUP, KEEP, OWNERSHIP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW,
+};
 use crate::types::{Ctime, EndReason, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 
 /// A job that is to come into being here. All questions about it have been answered: whoever makes a draft has checked that
@@ -133,18 +135,26 @@ impl Store {
         let mut job = NewJob { owner: sender, ..record_of(image, name, holders) };
         job.flags.remove(JobFlags::DELIVERED);
         job.phase = Phase::at_rest(&extras);
+        let named = extras.body_reference().and_then(|named| self.referenced_body(named));
+        let is_shared = matches!(named, Some(BodyView::Shared(_)));
+        if let Some(body) = named {
+            job.body = body.into();
+        }
         let job = self.jobs.build(job, self.rt.now);
         let index = self.jobs.insert(job);
         if !extras.is_empty() {
             // A reference has no meaning here, and would be taken for one of this node's after a restart.
             extras.remove(SPILLED);
             extras.remove(OWNERSHIP);
+            extras.remove(BODY_OF);
             self.jobs.set_extras(index, extras);
             self.hold_group_places(index);
             self.reserve_memory_for(index);
         }
         self.account_for(index);
-        self.share_copied_body(index);
+        if !is_shared {
+            self.share_copied_body(index);
+        }
         index
     }
 

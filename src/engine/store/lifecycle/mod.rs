@@ -38,12 +38,12 @@ impl Store {
     /// Puts a job into its queue, unless another node owns it, or it is there already, is acknowledged, or may be delivered only once and
     /// was. True if it was queued. Whether the queue is paused in input is the caller's question.
     pub(crate) fn queue(&mut self, index: JobIndex, cause: Cause) -> bool {
-        let mut job = self.jobs.edit(index);
-        if !may_be_queued(&job) {
+        let job = &self.jobs[index];
+        if !may_be_queued(job) {
             return self.report_parked(index);
         }
         let announced = job.flags.contains(JobFlags::ANNOUNCED);
-        let (counts, name) = (count_queueing(&mut job, cause), job.queue);
+        let (name, counts) = (job.queue, self.count_queueing(index, cause));
         let is_first = !announced && matches!(cause, Cause::Timer | Cause::Released);
         if self.enter_queue(index, if is_first { Cause::First } else { cause }) {
             self.ready.push(name);
@@ -68,14 +68,30 @@ impl Store {
         self.announce(index, counts);
     }
 
+    /// The first queueing is what everybody expects; later ones count.
+    #[inline(always)]
+    fn count_queueing(&mut self, index: JobIndex, cause: Cause) -> Counts {
+        let flags = &mut self.jobs[index].flags;
+        let announced = flags.contains(JobFlags::ANNOUNCED);
+        flags.insert(JobFlags::ANNOUNCED);
+        let counts = match cause {
+            Cause::Nack => Counts::NACK,
+            Cause::Released | Cause::First => return Counts::NONE,
+            _ if announced => Counts::DELIVERY,
+            _ => return Counts::NONE,
+        };
+        self.count_attempt(index, counts);
+        counts
+    }
+
     /// A worker could not do the job: no node queues it before `pause` is over. False if it is held back already, or could
     /// not be queued anyway.
     pub(crate) fn hold_back(&mut self, index: JobIndex, cause: Cause, pause: Millis) -> bool {
-        let mut job = self.jobs.edit(index);
-        if !may_be_queued(&job) || job.phase.is_held() {
+        let job = &self.jobs[index];
+        if !may_be_queued(job) || job.phase.is_held() {
             return false;
         }
-        let counts = count_queueing(&mut job, cause);
+        let counts = self.count_queueing(index, cause);
         self.clear_progress(index);
         self.mark_changed(index, Change::Standing);
         self.set_due(index, Due::HeldBack(pause));
@@ -180,9 +196,8 @@ impl Store {
 
     /// A job is due while its queue is paused for input. It counts as queued again now, and enters the queue after the pause.
     pub(crate) fn suspend(&mut self, index: JobIndex, cause: Cause) {
-        let mut job = self.jobs.edit(index);
-        let counts = if job.flags.contains(JobFlags::ANNOUNCED) {
-            count_queueing(&mut job, cause)
+        let counts = if self.jobs[index].flags.contains(JobFlags::ANNOUNCED) {
+            self.count_queueing(index, cause)
         } else {
             Counts::NONE
         };
@@ -263,22 +278,6 @@ fn may_be_queued(job: &Job) -> bool {
     job.phase.precedes_queueing()
         && job.is_owned()
         && !(job.is_at_most_once() && job.flags.contains(JobFlags::DELIVERED))
-}
-
-/// The first queueing is what everybody expects; later ones count.
-#[inline(always)]
-fn count_queueing(job: &mut JobMut<'_>, cause: Cause) -> Counts {
-    let announced = job.flags.contains(JobFlags::ANNOUNCED);
-    job.flags.insert(JobFlags::ANNOUNCED);
-    if cause == Cause::Nack {
-        job.count(1, 0);
-        return Counts::NACK;
-    }
-    if announced && !matches!(cause, Cause::Released | Cause::First) {
-        job.count(0, 1);
-        return Counts::DELIVERY;
-    }
-    Counts::NONE
 }
 
 /// Why a job is queued.

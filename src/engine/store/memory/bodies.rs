@@ -1,6 +1,6 @@
 //! The bodies of jobs in the memory account. A body that several jobs share counts once.
 //!
-//! Fan-out, dead letters and MOVE share the body of their source. Files and messages carry it once for each job, so this module
+//! Fan-out, dead letters and MOVE share the body of their source. Files and messages may carry it for each job, so this module
 //! finds equal bodies again when such jobs are restored or copied. Otherwise a restart could need a hundred times the memory.
 
 use std::hash::BuildHasher as _;
@@ -13,8 +13,9 @@ use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::heap::{SharedBlocks, block_bytes};
 use crate::engine::store::job::Job;
+use crate::engine::store::phase::Phase;
 use crate::engine::store::sharded::{Hashed, ShardedTable};
-use crate::types::extras::KEY;
+use crate::types::extras::{BodyReference, KEY};
 
 /// Bodies from this length on are shared by the jobs that were made of one.
 pub(crate) const SHARED_FROM: usize = 64;
@@ -68,6 +69,14 @@ impl Store {
         self.memory.sub_job(&job);
         job.set_body(body);
         self.memory.add_job(&job);
+    }
+
+    /// The body that a replica names, if it is here and not suspected to be unreadable.
+    pub(crate) fn referenced_body(&self, named: BodyReference) -> Option<BodyView<'_>> {
+        let job = &self.jobs[self.jobs.find(&named.job)?];
+        let is_suspect = job.body().spilled().is_some_and(|at| self.is_segment_suspect(at.segment));
+        (job.phase != Phase::Ended && job.body().len() == named.len as usize && !is_suspect)
+            .then(|| job.body())
     }
 
     /// A copy that a peer has sent shares its body with a recent one, if they are equal.

@@ -37,6 +37,10 @@ impl Store {
         !self.spiller.suspects.failed.is_empty()
     }
 
+    pub(in crate::engine::store) fn is_segment_suspect(&self, segment: u32) -> bool {
+        self.spiller.suspects.failed.contains_key(&segment)
+    }
+
     pub(crate) fn note_unreadable(&mut self, at: SpilledBody) {
         if self.memory.segments.contains(at.segment) {
             self.spiller.suspects.failed.insert(at.segment, at);
