@@ -207,9 +207,10 @@ impl Searches {
             return self.refuse_front(store, key, why, out);
         }
         // A schedule with a key of its own has none for the time, so only its record shows that another node was faster.
+        // A deleted schedule has no record.
         if let Some(Asker { wish: Wish::Add(addition), .. }) = self.by_key[&key].askers.front()
             && let Some(OnceAdded::ScheduleRan { schedule, time }) = &addition.unique.once_added
-            && store.queues.policies.schedule_done_until(schedule) >= Some(*time)
+            && !store.queues.policies.schedule_awaits(schedule, *time)
         {
             return drop(self.give_up_front(store, key));
         }

@@ -186,11 +186,12 @@ impl PolicyMap {
         Some((register.value.as_deref()?, UnixMillis(register.stamp.clock.0 >> 16)))
     }
 
-    /// The times of a schedule up to this one have had their job, or were skipped.
-    pub(crate) fn schedule_done_until(&self, name: &[u8]) -> Option<UnixMillis> {
-        let [_, _, field] = SCHEDULE_FIELDS;
-        let run = std::str::from_utf8(self.schedule(name, field)?.0).ok()?;
-        run.split(' ').next()?.parse().ok().map(UnixMillis)
+    /// Whether a schedule still exists, and this time has neither had its job nor was skipped.
+    pub(crate) fn schedule_awaits(&self, name: &[u8], time: UnixMillis) -> bool {
+        let [says, _, run] = SCHEDULE_FIELDS.map(|field| self.schedule(name, field));
+        let done_until =
+            run.and_then(|(run, _)| std::str::from_utf8(run).ok()?.split(' ').next()?.parse().ok());
+        says.is_some() && done_until.map(UnixMillis) < Some(time)
     }
 
     /// The stamp of a change that this node makes now: later than all that it has seen.
