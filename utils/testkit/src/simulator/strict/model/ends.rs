@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
 use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
+use super::super::scenario::nodes_in;
 use super::families::{Family, Source};
 use super::origins::{Entry, Origin};
 use super::{Model, SKEW, Tracked, matches, passes};
@@ -201,6 +202,19 @@ impl<'a> Model<'a> {
             && sources.any(|source| self.jobs[source].gone() >= job.expires)
         {
             return Some("expired before it had its replicas");
+        }
+        // "When the replicas are confirmed, it acknowledges the job", so a crash before that leaves the source to its own TTL.
+        let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
+        let is_crashed = |node: usize| {
+            self.timeline
+                .during(job.born(), gone)
+                .any(|fault| fault.kind.is_crash() && fault.affects(1 << node))
+        };
+        if !job.was_queued()
+            && nodes_in(job.holders(gone)).all(is_crashed)
+            && sources.any(|source| source.gone() > gone && source.gone() >= source.expires)
+        {
+            return Some("crashed before it had its replicas");
         }
         let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
         (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))

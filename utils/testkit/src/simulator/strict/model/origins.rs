@@ -451,8 +451,10 @@ impl<'a> Model<'a> {
             );
         }
         let wanted = policy(&job.queue, "replicate").highest().min(policy(&job.queue, "replicate").lowest());
-        // At most once: "The job has one copy".
-        if !job.is_root() && job.retry > 0 && wanted.is_some_and(|wanted| usize::from(job.replicate) < wanted)
+        // At most once: "The job has one copy". For the producer's own job, "N is the job's `REPLICATE`".
+        if !job.may_be_root()
+            && job.retry > 0
+            && wanted.is_some_and(|wanted| usize::from(job.replicate) < wanted)
         {
             let text = format!(
                 "{} in {} is to have {} copies, its queue asks for {wanted:?}",
