@@ -193,7 +193,7 @@ fn large_fan_out() -> Net {
     for letter in ["a", "b"] {
         net.add_job(0, &format!("ADDJOB topic {} 0 REPLICATE 3", letter.repeat(100_000)));
     }
-    let joined = net.add_node(3, net.nodes[0].settings);
+    let joined = net.add_node(4, net.nodes[0].settings.clone());
     net.meet(joined, 0);
     net.run(Millis(10_000));
     net

@@ -84,7 +84,7 @@ fn tokens_keep_growing_when_the_counters_of_rc1_are_full() {
         net.say(0, &format!("NACK {job} NOCOUNT"));
     }
     assert_eq!(fetch(&mut net, 0), "66001");
-    let other = net.add_node(1, net.nodes[0].settings);
+    let other = net.add_node(2, net.nodes[0].settings.clone());
     net.meet(other, 0);
     net.run(Millis(5000));
     assert_eq!(net.say(other, &format!("NACK {job} TOKEN 66001 NOCOUNT")), ":1");

@@ -5,7 +5,7 @@ use super::super::extension::{self, CARRIER};
 use super::super::header::HEADER_LEN;
 use super::super::message::{Message, flag as frame_flag, kind};
 use super::decode::Input;
-use super::{FLAG_SHIFT, KIND_MASK, flag};
+use super::{FLAG_SHIFT, KIND_MASK};
 use crate::types::{JobId, UnixMillis};
 
 /// The messages of a batch that were not given out yet. Total over any bytes. After an error there are none, unless the

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 
 use crate::engine::api::body::BodyView;
 use crate::types::{JobId, NodeIndex, SpilledBody};
@@ -36,7 +37,7 @@ struct Sent {
 
 /// Only looked up and never iterated, so addresses do not affect the engine's output.
 #[derive(Debug, Default)]
-pub(crate) struct SentBodies(std::collections::HashMap<(Location, NodeIndex), Sent, FixedState>);
+pub(crate) struct SentBodies(HashMap<(Location, NodeIndex), Sent, FixedState>);
 
 impl SentBodies {
     /// Another job that has carried this body to the node. Without one, `job` is noted as the one that does.

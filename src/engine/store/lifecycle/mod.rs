@@ -23,7 +23,6 @@ pub(crate) mod restore;
 
 use super::Store;
 use super::job::{Job, JobFlags};
-use super::job_fields::JobMut;
 use super::journal::Change;
 use super::phase::Phase;
 use super::queue::Queue;
