@@ -1,6 +1,8 @@
 //! Topics and prepared jobs on several nodes.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use disque::bus::{Features, Notice};
 use disque::internals::Message;
@@ -199,9 +201,23 @@ fn large_fan_out() -> Net {
     net
 }
 
-fn assert_serves_both_bodies(net: &mut Net, place: Place) {
+/// Counts the replicas that carry a body from now on, and loses the first ones.
+fn count_bodies(net: &mut Net, to_lose: usize) -> Rc<Cell<usize>> {
+    let bodies = Rc::new(Cell::new(0));
+    let counter = Rc::clone(&bodies);
+    net.lose = Some(Box::new(move |_, _, message| {
+        let has_body = matches!(message, Message::ReplJob { job, .. } if !job.body.bytes().is_empty());
+        counter.set(counter.get() + usize::from(has_body));
+        has_body && counter.get() <= to_lose
+    }));
+    bodies
+}
+
+fn assert_fourth_node_serves_all_alone(net: &mut Net) {
+    (0..3).for_each(|place| net.kill(place));
+    net.run(Millis(400_000));
     for queue in 0..50 {
-        let jobs = net.say(place, &format!("GETJOB NOHANG COUNT 2 FROM q{queue}"));
+        let jobs = net.say(3, &format!("GETJOB NOHANG COUNT 2 FROM q{queue}"));
         assert!(["a", "b"].iter().all(|letter| jobs.contains(&letter.repeat(100_000))), "q{queue}");
     }
 }
@@ -210,7 +226,7 @@ fn assert_serves_both_bodies(net: &mut Net, place: Place) {
 fn a_drain_and_a_repair_send_each_body_of_a_topic_once() {
     for is_drain in [true, false] {
         let mut net = large_fan_out();
-        let before = net.traffic().1;
+        let bodies = count_bodies(&mut net, 0);
         if is_drain {
             net.say(0, "CLUSTER LEAVING yes");
         } else {
@@ -218,32 +234,21 @@ fn a_drain_and_a_repair_send_each_body_of_a_topic_once() {
         }
         net.run_until(Millis(60_000), |net| net.nodes[3].engine.job_count() == 100).expect("replicas");
         net.run(Millis(2000));
-        // In a repair both survivors own jobs. Heartbeats and the rest of each replica take less than another body.
-        let sent = net.traffic().1 - before;
-        assert!(sent < if is_drain { 400_000 } else { 800_000 }, "{sent} bytes, drain: {is_drain}");
-        (0..3).for_each(|place| net.kill(place));
-        net.run(Millis(400_000));
-        assert_serves_both_bodies(&mut net, 3);
+        // In a repair both survivors own jobs.
+        assert_eq!(bodies.get(), if is_drain { 2 } else { 4 });
+        assert_fourth_node_serves_all_alone(&mut net);
     }
 }
 
 #[test]
 fn a_replica_that_names_a_job_which_has_not_arrived_is_sent_again_at_once() {
     let mut net = large_fan_out();
-    let mut to_lose = 3;
-    net.lose = Some(Box::new(move |_, to, message| {
-        let has_body = matches!(message, Message::ReplJob { job, .. } if !job.body.bytes().is_empty());
-        let is_lost = to == 3 && has_body && to_lose > 0;
-        to_lose -= usize::from(is_lost);
-        is_lost
-    }));
+    count_bodies(&mut net, 3);
     net.say(0, "CLUSTER LEAVING yes");
     net.run_until(Millis(900), |net| net.nodes[3].engine.job_count() >= 97).expect("no retry is awaited");
     net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).expect("the drain ends");
     assert!(net.delivered["NEEDBODY"] > 0);
-    (0..3).for_each(|place| net.kill(place));
-    net.run(Millis(400_000));
-    assert_serves_both_bodies(&mut net, 3);
+    assert_fourth_node_serves_all_alone(&mut net);
 }
 
 #[test]
@@ -251,9 +256,9 @@ fn a_node_of_an_earlier_version_gets_whole_replicas() {
     let mut net = large_fan_out();
     net.turn_old(3, Features::from_bits(Features::OURS.bits() & !(1 << 23)));
     net.run(Millis(5000));
-    let before = net.traffic().1;
+    let bodies = count_bodies(&mut net, 0);
     net.say(0, "CLUSTER LEAVING yes");
     net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).expect("the drain ends");
-    assert!(net.traffic().1 - before > 100 * 100_000);
-    assert_serves_both_bodies(&mut net, 3);
+    assert_eq!(bodies.get(), 100);
+    assert_fourth_node_serves_all_alone(&mut net);
 }

@@ -209,13 +209,13 @@ impl<'a> Model<'a> {
                 return false;
             }
             // A status check that is created during a fault gets the replicas that can be made, as a dead letter does. The
-            // jobs into which such a letter or a moved job fans out have no more: in a partition they are "restored when it ends".
+            // jobs into which such a letter fans out have no more.
             false
                 if self.members(index).filter(|job| self.survives(job, at)).all(|job| {
-                    let is_bound_successor = job.origins.iter().all(|entry| {
-                        entry.fanned_out
-                            && matches!(entry.origin, Origin::DeadLetter | Origin::Move | Origin::Redrive)
-                    });
+                    let is_bound_letter = job
+                        .origins
+                        .iter()
+                        .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
                     // "A dead letter created while holders are down lacks replicas until they return", and a purge, a limit or a
                     // cancellation has taken those of its source. A moved job is only "as safe as [its] source" too.
                     let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
@@ -225,7 +225,7 @@ impl<'a> Model<'a> {
                                 || self.is_dropped(source, at)
                                 || self.end_of(source, at) == Some("cancelled")
                         });
-                    (job.attribute("prepared-job").is_some() || is_bound_successor || lost_its_source)
+                    (job.attribute("prepared-job").is_some() || is_bound_letter || lost_its_source)
                         && !self.timeline.is_quiet(job.born(), job.born())
                 }) =>
             {
