@@ -14,6 +14,13 @@ use crate::tools::{alone, bodies, info_number, text, wait_blocked, wait_until};
 /// A keep-alive connection.
 struct Client(BufReader<TcpStream>);
 
+/// A child process that another test is starting holds a copy of the socket, which would delay the close.
+impl Drop for Client {
+    fn drop(&mut self) {
+        _ = self.0.get_ref().shutdown(std::net::Shutdown::Write);
+    }
+}
+
 impl Client {
     fn open(http: &Http) -> Client {
         Client(BufReader::new(http.stream()))

@@ -29,7 +29,8 @@ class ServerTest(unittest.TestCase):
         """Start a TLS-only server. Its certificate covers `address`, but not `wrong_address`."""
         port = free_port()
         server = self.server(
-            *("--port", "0", "--tls-port", str(port), "--bind", "127.0.0.1", "127.0.0.2"),
+            # The address by which the start is awaited is bound last.
+            *("--port", "0", "--tls-port", str(port), "--bind", "127.0.0.2", "127.0.0.1"),
             *("--tls-cert-file", pem("server.crt"), "--tls-key-file", pem("server.key")),
             *("--tls-ca-cert-file", pem("authority.crt"), "--tls-auth-clients", "yes" if mutual else "no"),
             *options,

@@ -538,9 +538,7 @@ impl<'a> Model<'a> {
     fn is_discarded_at_commit(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
         // "The first to commit runs. The other is discarded", also if a REPLAY at its time could explain it as well.
-        let may_be_added =
-            job.origins.iter().any(|entry| entry.origin == Origin::Producer && !entry.fanned_out);
-        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && may_be_added;
+        let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.may_be_added();
         // "A key or a schedule's time has one job", so of the jobs of two sides only one is committed.
         let is_committed = |other: &Tracked<'a>| other.effective(&["ENQUEUE"]).any(|call| call.sent <= at);
         let is_rival =
@@ -575,7 +573,7 @@ impl<'a> Model<'a> {
             is_keyed && (!job.was_queued() || self.timeline.has_fault(job.holders(at), job.born(), at));
         let had_key = |index: usize, commit: &Call| {
             let other = &self.families[index];
-            let roots = || self.members(index).filter(|job| job.may_be_root());
+            let roots = || self.members(index).filter(|job| job.may_be_added());
             let from = match other.has("PREPARED") {
                 true => roots().flat_map(|job| job.effective(&["ENQUEUE"])).map(|call| call.sent).min(),
                 false => Some(other.sent).filter(|_| !other.jobs.is_empty() || other.id.is_some()),

@@ -51,6 +51,11 @@ impl Tracked<'_> {
         self.is_first_hand() && self.origins.iter().any(|entry| !entry.fanned_out)
     }
 
+    /// The same where another origin, such as a replay, fits too.
+    pub(super) fn may_be_added(&self) -> bool {
+        self.origins.iter().any(|entry| entry.origin == Origin::Producer && !entry.fanned_out)
+    }
+
     /// The earliest time at which it may have been admitted.
     pub(super) fn admitted(&self) -> u64 {
         let from = self.origins.iter().map(|entry| entry.from).min().unwrap_or(0);
