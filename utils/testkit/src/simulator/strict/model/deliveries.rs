@@ -178,7 +178,10 @@ impl<'a> Model<'a> {
                 && !self.timeline.is_quiet(job.admitted(), call.finished + PROPAGATION);
             // A power loss brings back a job whose end was not synced.
             let synced = if self.history.aof == Some(SyncPolicy::No) { at } else { settled + 3 * SECOND };
-            let is_revived = self.history.aof.is_some() && self.lost_power(involved, call.sent, synced)
+            // It also brings back an at-most-once job that had gone to another node, of which the new owner knows nothing.
+            let since =
+                if job.retry == 0 && job.holders(at).count_ones() > 1 { job.born() } else { call.sent };
+            let is_revived = self.history.aof.is_some() && self.lost_power(involved, since, synced)
                 || self.is_made_again(job, at);
             if at > binds_from
                 && !may_be_unheard
@@ -259,8 +262,9 @@ impl<'a> Model<'a> {
         let involved = self.involved(job, second.at);
         let before = format!("n{} delivered it at {}", first.call.node, ms(first.at));
         if job.retry == 0 {
-            // Without `appendfsync always`, a power loss takes the record of the first delivery.
-            if !self.lost_power(involved, first.at, second.at) {
+            // It "holds, except for a power loss without `always`", which takes the record of a delivery or of a transfer.
+            let has_moved = job.holders(first.at).count_ones() > 1;
+            if !self.lost_power(involved, if has_moved { job.born() } else { first.at }, second.at) {
                 self.blame("at-most-once-job-repeated", job, second, &format!("again; {before}"));
             }
             return;

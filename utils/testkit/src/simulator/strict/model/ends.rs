@@ -216,6 +216,15 @@ impl<'a> Model<'a> {
         {
             return Some("crashed before it had its replicas");
         }
+        // "After `NOREPL`, a keyed job stays", although "replicas are missing". The job of a schedule has a key.
+        if family.source == Source::Schedule
+            && job.holders(gone).count_ones() < u32::from(job.replicate)
+            && self.timeline.has_fault(ALL_NODES, job.born(), job.born())
+            && self.timeline.data_losses(job.holders(gone), job.born(), gone)
+                >= job.holders(gone).count_ones()
+        {
+            return Some("lost before it had its replicas");
+        }
         let is_unreplicated = family.has("ASYNC") && gone <= self.timeline.settled(family.sent) + 5 * SECOND;
         (is_unreplicated && self.timeline.has_fault(1 << family.call().node, family.sent, gone))
             .then_some("ASYNC, in a fault")
@@ -342,7 +351,15 @@ impl<'a> Model<'a> {
             let renewed = job
                 .effective(&["WORKING", "NACK"])
                 .map(|call| call.sent + call.option("FOR").map_or(job.retry, duration));
-            renewed.fold(delivery.at + job.lease(delivery), u64::max) + pause + SKEW >= job.expires
+            let ends = renewed.fold(delivery.at + job.lease(delivery), u64::max);
+            // "If its TTL would end before its next attempt", which a node that is down plans when it is back.
+            let down = self
+                .timeline
+                .during(ends, ends)
+                .filter(|entry| entry.kind.is_crash() || entry.kind == Kind::Restart);
+            let planned = down
+                .filter(|entry| entry.affects(1 << delivery.call.node) && entry.until <= job.expires + SKEW);
+            planned.map(|entry| entry.until).fold(ends, u64::max) + pause + SKEW >= job.expires
         });
         [rejected, exhausted, overflowed, expired, too_late.map(|delivery| delivery.at)]
             .into_iter()
@@ -469,7 +486,7 @@ impl<'a> Model<'a> {
         by_command || by_policy || self.policies.may_be_idle(queue, at)
     }
 
-    fn is_cancelled_in_bulk(&self, job: &Tracked<'a>, at: u64) -> bool {
+    pub(super) fn is_cancelled_in_bulk(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
         self.effective("CANCEL").any(|call| {
             let by_key = call.word(1) == "KEY"
@@ -586,7 +603,21 @@ impl<'a> Model<'a> {
                 && commit.sent <= self.timeline.settled(until)
         };
         let mut commits = job.effective(&["ENQUEUE"]).filter(|call| call.sent <= at);
-        is_keyed && commits.any(|commit| (0..self.families.len()).any(|index| had_key(index, commit)))
+        // "A job that matches no binding is discarded", and no node shows such a tick if it has one replica.
+        let is_unseen_tick = |other: &Family<'_>, commit: &Call| {
+            other.source == Source::Schedule
+                && (other.queue, other.option("DEDUP")) == (family.queue, family.option("DEDUP"))
+                && other.has("WINDOW")
+                && other.sent <= commit.sent
+                && self.policies.routes(other.queue, &other.attributes, other.sent, commit.sent).may_be_topic
+        };
+        let is_taken = |commit: &Call| {
+            self.families
+                .iter()
+                .enumerate()
+                .any(|(index, other)| had_key(index, commit) || is_unseen_tick(other, commit))
+        };
+        is_keyed && commits.any(is_taken)
     }
 
     fn is_check_resolved(&self, check: &Tracked<'a>, at: u64) -> bool {
@@ -625,6 +656,8 @@ impl<'a> Model<'a> {
                 }
                 // "With `dead-expired`, a holder that missed the acknowledgement can leave a needless one", or the fan-out.
                 Origin::DeadLetter if source.gone() >= source.expires && self.is_distributed(source) => true,
+                // "`REPLACE` replaces a job that no worker has yet", also while its successor waits for replicas.
+                _ if !job.was_queued() && self.is_replaced(source, at.min(source.gone())) => true,
                 _ => is_finished || (at != u64::MAX && source.gone() > self.timeline.settled(at) + SECOND),
             }
         })

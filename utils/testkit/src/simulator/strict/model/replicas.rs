@@ -143,18 +143,21 @@ impl<'a> Model<'a> {
         let is_ending = is_ended(job)
             || sources.any(|source| is_ended(&self.jobs[source]))
             || self.members(job.family).any(|parent| {
-                // A REPLACE or a purge ends a job that its owner, behind a slow link, may be fanning out: "restored when it ends".
-                let is_purged = self.is_purged(&parent.queue, parent.family, parent.created, later);
-                let is_replaced = (self.is_replaced(parent, later) || is_purged)
-                    && self.timeline.has_fault(parent.holders(at), at, at);
-                !parent.was_queued() && (is_ended(parent) || is_replaced)
+                // A command ends a job that its owner, behind a slow link, may be fanning out: "restored when it ends".
+                let is_crossed = || {
+                    self.is_discarded(parent, later) && self.timeline.has_fault(parent.holders(at), at, at)
+                };
+                !parent.was_queued() && (is_ended(parent) || is_crossed())
             });
         // A purge is a background scan at each node. Other ends take long only to reach a node that was away.
         let may_linger = || match self.end_of(job, at) {
             // "Both sides deliver the jobs that they hold": one may drop a job that the other has dead-lettered.
             Some("dead-lettered") => self.is_dropped(job, at) && !self.timeline.is_quiet(at, at),
             None | Some("moved") => false,
-            Some(end) => end == "purged" || !self.timeline.is_quiet(job.born(), at),
+            Some(_) => {
+                self.is_purged(&job.queue, job.family, self.first_created(job), at)
+                    || !self.timeline.is_quiet(job.born(), at)
+            }
         };
         // "A power loss revives a holder's unsynced AOF": what follows from that has no replicas before it.
         let precedes_crash =
@@ -166,6 +169,21 @@ impl<'a> Model<'a> {
             && !(job.between(job.born(), at).any(|sample| sample.held == 0) && self.end_of(job, at).is_some())
             && !is_ending
             && !may_linger()
+    }
+
+    /// Whether a purge, a cancellation or a REPLACE may have ended the job by then.
+    fn is_discarded(&self, job: &Tracked<'a>, at: u64) -> bool {
+        self.is_purged(&job.queue, job.family, job.created, at)
+            || self.is_replaced(job, at)
+            || self.is_cancelled_in_bulk(job, at)
+            || job.effective(&["CANCEL"]).any(|call| call.sent <= at)
+    }
+
+    /// Dead letters and moved jobs "are as safe as their source". Once that is discarded, they depend on repair.
+    fn has_lost_its_source(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
+        (job.dead_from.is_some() || job.may_be_from(Origin::Move))
+            && sources.any(|source| self.is_discarded(source, at) || self.is_dropped(source, at))
     }
 
     /// A node whose disk is full "takes no replicas": it has those of bound jobs only until its process ends.
@@ -188,6 +206,11 @@ impl<'a> Model<'a> {
         // Copies that are on their way count.
         let holders = self.holders_of_family(index, at, at + SECOND);
         if holders.count_ones() >= promise.wanted || !self.members(index).any(|job| self.survives(job, at)) {
+            return false;
+        }
+        // `check_repair` looks at such a job once repair has had its time.
+        let is_new = |job: &Tracked<'a>| at < job.born() + SECOND && self.has_lost_its_source(job, at);
+        if self.members(index).filter(|job| self.survives(job, at)).all(is_new) {
             return false;
         }
         let repaired = self.timeline.last_repaired(at);
@@ -216,16 +239,10 @@ impl<'a> Model<'a> {
                         .origins
                         .iter()
                         .all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
-                    // "A dead letter created while holders are down lacks replicas until they return", and a purge, a limit or a
-                    // cancellation has taken those of its source. A moved job is only "as safe as [its] source" too.
-                    let mut sources = job.origins.iter().filter_map(|entry| Some(&self.jobs[entry.source?]));
-                    let lost_its_source = (job.dead_from.is_some() || job.may_be_from(Origin::Move))
-                        && sources.any(|source| {
-                            self.is_purged(&source.queue, index, source.created, at)
-                                || self.is_dropped(source, at)
-                                || self.end_of(source, at) == Some("cancelled")
-                        });
-                    (job.attribute("prepared-job").is_some() || is_bound_letter || lost_its_source)
+                    // "A dead letter created while holders are down lacks replicas until they return."
+                    (job.attribute("prepared-job").is_some()
+                        || is_bound_letter
+                        || self.has_lost_its_source(job, at))
                         && !self.timeline.is_quiet(job.born(), job.born())
                 }) =>
             {
