@@ -105,6 +105,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
             "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it"
         }
         Refusal::DiskLow => return Cow::Owned(CommandError::AofBroken(DISK_LOW.to_owned()).text().to_vec()),
+        Refusal::DiskFails => "MISCONF Errors writing to the AOF file: the last write has failed",
         Refusal::ForgetMyself => "ERR I tried hard but I can't forget myself...",
         Refusal::TooManyNodes => TOO_MANY_NODES,
         Refusal::TooManyHandshakes => TOO_MANY_HANDSHAKES,

@@ -69,8 +69,8 @@ pub(crate) fn admit(
     if origin.obeys_limits() && store.is_short_of_memory() && !store.free_memory() {
         return Err(Refusal::OutOfMemory);
     }
-    if origin.obeys_limits() && store.disk.is_low {
-        return Err(Refusal::DiskLow);
+    if origin.obeys_limits() && (store.disk.is_low || store.disk_fails) {
+        return Err(if store.disk_fails { Refusal::DiskFails } else { Refusal::DiskLow });
     }
     settle_delay(store, &mut job);
     let name = store.queues.find(job.queue);

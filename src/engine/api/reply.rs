@@ -404,6 +404,8 @@ pub enum Refusal {
     OutOfMemory,
     /// Only the reserve of the disk is left.
     DiskLow,
+    /// The append-only file cannot be written.
+    DiskFails,
     /// CLUSTER MEET: no row is left for another node.
     TooManyNodes,
     /// CLUSTER MEET: as many handshakes are under way as there may be.
@@ -466,6 +468,7 @@ impl Refusal {
         match self {
             Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",
             Refusal::DiskLow => "the disk is nearly full",
+            Refusal::DiskFails => "the AOF cannot be written",
             Refusal::BodyBeingRead => "a spilled body is being read",
             Refusal::Paused => "the queue is paused",
             Refusal::QueueFull | Refusal::QueueTooLong => "the queue is full",

@@ -56,7 +56,12 @@ impl Cluster {
 
     /// Whether a member has stopped in order, so that nothing is unknown of its jobs.
     pub(in crate::engine) fn has_stopped(&self, node: NodeIndex) -> bool {
-        self.table.get(node).is_some_and(|row| row.absence.stopped_at.is_some())
+        self.stopped_at(node).is_some()
+    }
+
+    /// When it said so.
+    pub(in crate::engine) fn stopped_at(&self, node: NodeIndex) -> Option<UnixMillis> {
+        self.table.get(node)?.absence.stopped_at
     }
 
     /// Whether a node has stopped, refuses connections, has failed for a majority, or is forgotten.

@@ -189,8 +189,11 @@ impl Delivery {
         }
         // A leaving node keeps its leases.
         let here = store.nodes.members().without(suspects(store)).without(store.nodes.exited(now));
-        let is_here = |node: &NodeId| {
-            *node == me || store.nodes.find_member(node).is_some_and(|node| here.contains(node))
+        let is_here = |node: &NodeId, said_at| {
+            // A node that has restarted reports its leases once, perhaps before it has answered a ping.
+            let is_back = |node| store.nodes.stopped_at(node).is_some_and(|at| at < said_at);
+            *node == me
+                || store.nodes.find_member(node).is_some_and(|node| here.contains(node) || is_back(node))
         };
         let (budget, record) = (budget_of(store, name), pace_record_id(store, name));
         let is_whole = budget == Ok(Limits::of(&store.policy(name)).share(1, 1));

@@ -141,7 +141,7 @@ pub(super) fn dead_letter_expired(
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
         && can_die(store, job)
         && !store.is_purged(job)
-        && !handoff::is_replaced(store, &job.id);
+        && (!handoff::is_replaced(store, &job.id) || handoff::is_move_unfinished(store, job));
     if !is_wanted || !is_responsible && job.is_at_most_once() {
         return false;
     }

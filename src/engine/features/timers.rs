@@ -15,6 +15,7 @@ use crate::engine::store::lifecycle::Cause;
 use crate::engine::store::lifecycle::due::Due;
 use crate::engine::store::lifecycle::ownership::Todo;
 use crate::engine::store::phase::Phase;
+use crate::types::extras::DEAD_LETTER;
 use crate::types::ownership::Stage;
 use crate::types::{EndReason, Millis};
 
@@ -142,8 +143,8 @@ fn on_active_timer(store: &mut Store, replicator: &mut Replicator, index: JobInd
             store.doubt_ownership(index, Stage::Dequeued, now);
             return replicator.watch(store, index);
         }
-        // DEQUEUE has taken it out, so the end of the pause does not put it back.
-        Phase::Standby if is_paused => {
+        // DEQUEUE has taken it out, so the end of the pause does not put it back. A dead letter may never have been queued.
+        Phase::Standby if is_paused && store.jobs.extras_at(index).get(DEAD_LETTER).is_none() => {
             return store.set_due(index, Due::Dequeued(Some(store.jobs[index].retry().millis())));
         }
         Phase::Standby | Phase::Delayed | Phase::Leased | Phase::Prepared | Phase::AwaitingFanOut => {

@@ -9,6 +9,7 @@ use super::ownership::{self, transfer};
 use super::pending::{Then, Waiting};
 use super::placement::{self, DISKS};
 use super::{Replicator, batch_parts, body_reference, create, legacy, offers, repair};
+use crate::bus::internal::Message;
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
 use crate::engine::api::reply::Refusal;
 use crate::engine::api::request::Replication;
@@ -214,13 +215,7 @@ impl Replicator {
 
     /// GOTJOB: a node keeps a copy.
     pub(crate) fn got_job(&mut self, store: &mut Store, sender: NodeIndex, id: JobId, out: &mut Effects) {
-        let Some(index) = store.jobs.find(&id) else {
-            // A replica can arrive after this node has restarted without the job. Its holder must not rely on this node.
-            return match store.nodes.current().contains(sender) && id.is_at_least_once() {
-                true => ownership::disown(store, sender, id, out),
-                false => collect::answer_for_the_gone(store, sender, id, out),
-            };
-        };
+        let Some(index) = store.jobs.find(&id) else { return answer_late_holder(store, sender, id, out) };
         let job = &store.jobs[index];
         let phase = job.phase;
         if phase == Phase::Ended {
@@ -288,6 +283,23 @@ impl Replicator {
             None => ownership::disown(store, sender, id, out),
         }
     }
+}
+
+/// A replica has arrived after this node gave the job away, or restarted without it. Its holder must not rely on this node, and
+/// does not know who got the job since.
+#[cold]
+fn answer_late_holder(store: &mut Store, holder: NodeIndex, id: JobId, out: &mut Effects) {
+    if !store.nodes.current().contains(holder) || !id.is_at_least_once() || store.is_over(&id) {
+        return collect::answer_for_the_gone(store, holder, id, out);
+    }
+    let members = store.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
+    let nodes: Vec<NodeId> = members.iter().map(|node| store.nodes.id(node)).collect();
+    store.nodes.send(
+        holder,
+        Outgoing::Other(Box::new(Message::Holders { job: id, nodes: nodes.into() })),
+        out,
+    );
+    ownership::disown(store, holder, id, out);
 }
 
 /// What is known of a job made from this draft while it waits for its replicas.

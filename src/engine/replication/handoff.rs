@@ -83,17 +83,17 @@ pub(super) fn has_successor(why: EndReason) -> bool {
 }
 
 /// These nodes are about to hear that the job is over. One that may lack the successor gets it first, on the same link. Returns
-/// whether this node holds a successor, and the nodes that cannot be sent it yet, and must keep the job.
+/// the nodes that are to keep the job unless they have the successor, and those that cannot be sent it yet.
 #[inline]
 pub(super) fn send_successor_ahead(
     store: &mut Store,
     index: JobIndex,
     nodes: NodeSet,
     out: &mut Effects,
-) -> (bool, NodeSet) {
+) -> (NodeSet, NodeSet) {
     let job = &store.jobs[index];
     let (id, is_repeated, nodes) = (job.id, job.flags.tries() > 0, nodes.intersection(store.nodes.linked()));
-    let mut found = (false, NodeSet::EMPTY);
+    let mut found = (NodeSet::EMPTY, NodeSet::EMPTY);
     if nodes.is_empty()
         || job.is_at_most_once()
         || job.is_dummy()
@@ -105,7 +105,7 @@ pub(super) fn send_successor_ahead(
         let is_live =
             |next: &JobIndex| matches!(store.jobs[*next].state(), JobState::Active | JobState::Queued);
         let Some(next) = store.jobs.find(&successor_of(&id, why)).filter(is_live) else { continue };
-        found.0 = true;
+        found.0 = nodes;
         // A legacy node does not say that it lacks the successor.
         let is_unchecked = !nodes.intersection(store.nodes.legacy()).is_empty();
         if is_repeated || is_unchecked || !store.jobs[next].replicas().confirmed().contains_all(nodes) {
@@ -119,7 +119,32 @@ pub(super) fn send_successor_ahead(
             found.1 = nodes.without(store.takers_of(next));
         }
     }
+    if found.0.is_empty() {
+        found.0 = send_bound_jobs_ahead(store, index, nodes, out);
+    }
     found
+}
+
+/// The same if the successor has fanned out. Returns the nodes that have yet to confirm a bound job.
+fn send_bound_jobs_ahead(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut Effects) -> NodeSet {
+    let (jobs, new) = store.bound_successors(&{ store.jobs[index].id }, nodes);
+    let mut lacking = NodeSet::EMPTY;
+    for bound in jobs {
+        store.doubt(bound, new);
+        let job = &store.jobs[bound];
+        let confirmed = job.replicas().confirmed().intersection(store.nodes.alive());
+        if confirmed.len() < u32::from(job.replicate()) && !confirmed.contains_all(nodes) {
+            lacking = lacking.union(nodes.without(confirmed));
+            store.add_holders(bound, nodes);
+            copy::copy_to_more(store, bound, 0, out);
+        }
+    }
+    if !lacking.intersection(new).is_empty() {
+        // The next attempt releases the job, so it must not wait out a long backoff.
+        let flags = &mut store.jobs[index].flags;
+        flags.set_tries(flags.tries().min(1));
+    }
+    lacking
 }
 
 /// Another node has replaced the job. If this node lacks the successor, it keeps the job without delivering it, and returns true.
@@ -127,17 +152,41 @@ pub(super) fn send_successor_ahead(
 #[cold]
 pub(super) fn keep_until_replaced(store: &mut Store, sender: NodeIndex, index: JobIndex) -> bool {
     let job = &store.jobs[index];
-    let keeps = matches!(job.state(), JobState::Active | JobState::Queued)
-        && !job.is_at_most_once()
-        && !store.nodes.is_leaving()
-        && ![Derivation::DeadLetter, Derivation::Move]
-            .into_iter()
-            .any(|why| store.remembers(&successor_of(&job.id, why)));
+    let keeps = lacks_successor(store, job);
     if keeps {
         store.emit(Event::BecameReplica(job.id));
         store.follow_legacy(index, Some(sender), Stage::HandingOff, store.rt.now + HAND_OVER);
     }
     keeps
+}
+
+/// Whether the job is kept on the word of another node than `sender`. Only that one knows which bound jobs are missing here.
+#[inline]
+pub(super) fn is_kept_for_another(
+    store: &Store,
+    sender: NodeIndex,
+    index: JobIndex,
+    why: Option<EndReason>,
+) -> bool {
+    why.is_some_and(has_successor) && {
+        let job = &store.jobs[index];
+        let is_other =
+            |node| node != sender && store.nodes.current().contains(node) && store.nodes.is_answering(node);
+        job.stage() == Stage::HandingOff
+            && !job.has_announcing_owner()
+            && job.owner().is_some_and(is_other)
+            && lacks_successor(store, job)
+    }
+}
+
+fn lacks_successor(store: &Store, job: &Job) -> bool {
+    matches!(job.state(), JobState::Active | JobState::Queued)
+        && !job.is_at_most_once()
+        && !store.nodes.is_leaving()
+        && ![Derivation::DeadLetter, Derivation::Move]
+            .map(|why| successor_of(&job.id, why))
+            .iter()
+            .any(|next| store.remembers(next) && store.known_end(next) != Some(EndReason::Distributed))
 }
 
 /// If another job has taken the place of this one, ends it, or waits for the other one's copies. False if there is none.
@@ -178,6 +227,14 @@ pub(crate) fn resume_hand_off(store: &mut Store, index: JobIndex, out: &mut Effe
     };
     [Derivation::DeadLetter, Derivation::Move].into_iter().any(is_made_elsewhere)
         || follow_successor(store, index, out)
+}
+
+/// Whether the owner of an expiring job was moving it, and the new job has not come into being.
+pub(crate) fn is_move_unfinished(store: &Store, job: &Job) -> bool {
+    let next = store.jobs.find(&successor_of(&job.id, Derivation::Move));
+    job.phase == Phase::HandingOff
+        && next.is_none_or(|next| store.jobs[next].phase == Phase::Replicating)
+        && !store.remembers(&successor_of(&job.id, Derivation::DeadLetter))
 }
 
 /// Whether a hand-off of this job has begun, here or elsewhere. The job then must not be queued or counted as waiting.

@@ -5,6 +5,8 @@
 //! (`resync.rs`). For each job that it believes to be held by this node it sends STATE, or END if the job is over. If this node
 //! lacks the job, it says so, and the owner makes a new copy, here or elsewhere. A job that this node still has costs one
 //! message that was not needed.
+//!
+//! A node asks in the same way on a new link if an unconfirmed DELJOB, or its answer about a job that it lacks, may have been lost.
 
 use super::Replicator;
 use crate::bus::Features;
@@ -58,9 +60,9 @@ impl Replicator {
         }
     }
 
-    /// LOSTJOBS: a node has lost records.
+    /// LOSTJOBS: a node has lost records, or what it has said about some.
     pub(crate) fn lost_jobs(&mut self, store: &mut Store, sender: NodeIndex) {
-        tracing::info!(node = %store.nodes.id(sender), "a node has lost records, and is told of its jobs");
+        tracing::info!(node = %store.nodes.id(sender), "a node has lost records or messages, and is told of its jobs");
         self.recovery.asked.insert(sender);
         self.peer_has_lost(store, sender);
     }

@@ -132,7 +132,7 @@ impl Engine {
         match notice {
             Notice::GotJob => self.replicator.got_job(&mut self.store, sender, job, out),
             Notice::GotAck { known } => collect::got_ack(&mut self.store, sender, job, known, out),
-            Notice::DelJob => self.replicator.del_job_message(&mut self.store, job, out),
+            Notice::DelJob => self.replicator.del_job_message(&mut self.store, sender, job, out),
             _ => {
                 if let Notice::SetAck { nodes_known, done: true, .. } = notice
                     && legacy::reason_of(&self.store, &job, nodes_known > 0, true)

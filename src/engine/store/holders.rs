@@ -21,7 +21,7 @@ pub(crate) struct NodeReferences {
     removing: NodeSet,
     /// When a pass must check next whether jobs still refer to non-members.
     check_at: Option<UnixMillis>,
-    /// The nodes that have asked for a replica that this node lacks, while it had no link to say so.
+    /// The nodes that may count on a replica which this node lacks, since the message that says so may have been lost.
     unanswered: NodeSet,
 }
 
@@ -40,8 +40,8 @@ impl NodeReferences {
         (self.referred, self.removing) = (NodeSet::EMPTY, forgotten);
     }
 
-    pub(crate) fn note_unanswered(&mut self, node: NodeIndex) {
-        self.unanswered.insert(node);
+    pub(crate) fn note_unanswered(&mut self, nodes: NodeSet) {
+        self.unanswered = self.unanswered.union(nodes);
     }
 
     /// Whether this node owes that one such an answer. True once.

@@ -43,6 +43,7 @@ pub(crate) mod tag_set;
 pub(crate) mod tenants;
 pub(crate) mod timer_wheel;
 pub(crate) mod timing;
+mod topic_successors;
 
 use self::disk_budget::DiskBudget;
 use crate::bus::NodesConf;
@@ -71,6 +72,7 @@ use sequence::LogicalClock;
 use spill::Spiller;
 use tenants::Tenants;
 use timer_wheel::TimerWheel;
+use topic_successors::TopicSuccessors;
 
 /// What this node knows of jobs and queues.
 pub(crate) struct Store {
@@ -105,6 +107,7 @@ pub(crate) struct Store {
     creation: CreationClock,
     restoring: Restoring,
     tenants: Tenants,
+    topic_successors: TopicSuccessors,
     pub(crate) timing: timing::Timing,
 }
 
@@ -139,6 +142,7 @@ impl Store {
             creation: CreationClock::default(),
             restoring: Restoring::default(),
             tenants: Tenants::default(),
+            topic_successors: TopicSuccessors::default(),
             timing: Default::default(),
         };
         store.load_policies(nodes);

@@ -29,6 +29,10 @@ pub(in crate::engine::replication) fn delete_everywhere(
 ) {
     let job = &store.jobs[index];
     let (id, holders, is_known_elsewhere) = (job.id, job.holders(), job.is_shared() || job.is_dummy());
+    if job.phase != Phase::Ended {
+        // Nobody confirms this, so a link that breaks may take it along.
+        store.references.note_unanswered(holders);
+    }
     send::tell_all(store, holders, id, Notice::DelJob, out);
     if is_known_elsewhere { store.bury(index) } else { store.drop_record(index) }
 }
@@ -68,7 +72,7 @@ pub(crate) fn collect(store: &mut Store, index: JobIndex, out: &mut Effects) {
 /// Tells some nodes that the job is over, and wants to hear that they know. A node on a new link is told when it has said which
 /// protocol it speaks.
 pub(crate) fn ask(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
-    let (has_successor, unserved) = handoff::send_successor_ahead(store, index, nodes, out);
+    let (keepers, unserved) = handoff::send_successor_ahead(store, index, nodes, out);
     let (nodes, job) = (nodes.without(unserved), &store.jobs[index]);
     let (id, reason) = (job.id, job.end_reason());
     let digest = digest_of(store, job.holders());
@@ -76,7 +80,7 @@ pub(crate) fn ask(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut 
         reason,
         digest,
         number: None,
-        has_successor,
+        has_successor: false,
         is_uncounted: job.is_dummy(),
         age: job.age_of_fan_out(store.rt.now),
         sent_at: None,
@@ -84,6 +88,7 @@ pub(crate) fn ask(store: &mut Store, index: JobIndex, nodes: NodeSet, out: &mut 
     // First, on the same link: who confirms the end knows the result.
     outcome::tell_outcome(store, nodes, id, out);
     for node in nodes.intersection(store.nodes.current()).iter() {
+        let end = End { has_successor: keepers.contains(node), ..end };
         store.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
     legacy::tell_end(store, nodes.intersection(store.nodes.legacy()), index, digest, out);
@@ -188,6 +193,7 @@ pub(crate) fn answer_for_the_gone(store: &mut Store, sender: NodeIndex, id: JobI
     if !store.recently_removed.contains(&id, store.rt.now) {
         return;
     }
+    store.references.note_unanswered(NodeSet::only(sender));
     if store.nodes.current().contains(sender) {
         notify(store, NodeSet::only(sender), id, store.known_end(&id), out);
     } else {

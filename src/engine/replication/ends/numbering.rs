@@ -270,7 +270,7 @@ impl Replicator {
             peer.received.iter().rposition(|(number, ..)| ends.contains(*number)).map_or(0, |last| last + 1);
         let settled = peer.received.drain(..count).filter(|(number, ..)| ends.contains(*number));
         for id in settled.map(|(_, id, _)| id).collect::<Vec<_>>() {
-            self.del_job_message(store, id, out);
+            self.del_job_message(store, sender, id, out);
         }
     }
 }

@@ -132,7 +132,9 @@ impl Replicator {
                 return Taken::Answered;
             }
         }
-        if end.has_successor && handoff::keep_until_replaced(store, sender, index) {
+        if end.has_successor && handoff::keep_until_replaced(store, sender, index)
+            || handoff::is_kept_for_another(store, sender, index, end.reason)
+        {
             return Taken::Answered;
         }
         if let Some(why) = end.reason.filter(|_| end.is_uncounted && store.is_counted_here(index)) {
@@ -167,7 +169,13 @@ impl Replicator {
     }
 
     /// DELJOB: the job is to be forgotten, whatever its state.
-    pub(crate) fn del_job_message(&mut self, store: &mut Store, id: JobId, out: &mut Effects) {
+    pub(crate) fn del_job_message(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        id: JobId,
+        out: &mut Effects,
+    ) {
         let Some(index) = store.jobs.find(&id) else {
             return store.recently_removed.insert(id, store.rt.now);
         };
@@ -187,8 +195,17 @@ impl Replicator {
             }
             _ => {}
         }
+        // A node that has taken the job over from the sender counts on this replica.
+        let job = &store.jobs[index];
+        let new_owner = job
+            .owner()
+            .filter(|owner| job.phase != Phase::Ended && ![sender, NodeIndex::MYSELF].contains(owner));
         store.bury(index);
         self.bids.settle(store, &id);
+        if let Some(owner) = new_owner.filter(|owner| store.nodes.current().contains(*owner)) {
+            store.references.note_unanswered(NodeSet::only(owner));
+            store.rt.outbox.lack(owner, id);
+        }
     }
 }
 

@@ -111,9 +111,10 @@ pub(crate) fn disown(store: &mut Store, node: NodeIndex, id: JobId, out: &mut Ef
     store.disowned.insert(id, store.rt.now);
     if store.nodes.current().intersection(store.nodes.linked()).contains(node) {
         store.rt.outbox.lack(node, id);
-    } else if !legacy::disown(store, node, id, out) {
-        store.references.note_unanswered(node);
+    } else if legacy::disown(store, node, id, out) {
+        return;
     }
+    store.references.note_unanswered(NodeSet::only(node));
 }
 
 fn role(job: &Job, told: &Ownership, now: UnixMillis) -> Role {

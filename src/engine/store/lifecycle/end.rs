@@ -12,7 +12,7 @@ use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::phase::Phase;
-use crate::types::{EndReason, Ended, Extras, JobId, UnixMillis};
+use crate::types::{Derivation, EndReason, Ended, Extras, JobId, UnixMillis};
 
 impl Store {
     /// How many jobs have ended on this node since it was started, by reason.
@@ -108,7 +108,13 @@ impl Store {
         // Whoever needs confirmations of it says when to ask again.
         job.set_requeue_at(UnixMillis::NEVER);
         if job.is_shared() {
+            let id = job.id;
             self.replace_body(index, JobBody::copied(b""));
+            match why {
+                Some(EndReason::Dead) => self.note_topic_successor(id, Derivation::DeadLetter),
+                Some(EndReason::Moved) => self.note_topic_successor(id, Derivation::Move),
+                _ => {}
+            }
         }
         self.jobs.set_extras(index, Extras::NONE);
         true
@@ -126,6 +132,7 @@ impl Store {
         let job = self.jobs.remove(index);
         self.in_phase[job.phase as usize] -= 1;
         self.memory.sub_job(&job);
+        self.topic_successors.remove(&job.id);
         if job.is_in_flight() {
             self.end_flight(index, job.queue);
         }
@@ -141,6 +148,7 @@ impl Store {
         self.recently_removed.clear();
         self.cancelled.clear();
         self.disowned.clear();
+        self.topic_successors = Default::default();
         self.outcomes.clear();
         self.wheel.clear();
         self.rt.outbox = Default::default();

@@ -140,9 +140,9 @@ impl Allocator {
         !self.accounts.is_empty()
     }
 
-    /// Closes the accounts of nodes that cannot be reached.
-    pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId) -> bool) {
-        self.accounts.retain(|node, _| is_here(node));
+    /// Closes the accounts of nodes that cannot be reached. `is_here` also gets the time of a node's last message.
+    pub(crate) fn keep_only(&mut self, is_here: impl Fn(&NodeId, UnixMillis) -> bool) {
+        self.accounts.retain(|node, account| is_here(node, account.said_at));
     }
 
     /// Permits that count as jobs in flight.

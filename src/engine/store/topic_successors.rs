@@ -1,0 +1,60 @@
+//! The bound queues of ended jobs whose successor is in a topic.
+//!
+//! Such a successor fans out and ends at once. A holder that has missed it keeps the source until it has the bound jobs, and only
+//! this table leads from the source to them. An entry lasts as long as the source's record.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Store;
+use super::outcomes::successor_of;
+use super::phase::Phase;
+use crate::engine::runtime::handles::JobIndex;
+use crate::types::extras::{Pairs, TARGETS};
+use crate::types::{Derivation, JobId, NodeSet};
+
+#[derive(Debug)]
+struct Entry {
+    successor: JobId,
+    targets: Arc<[u8]>,
+    /// The nodes that were sent the bound jobs.
+    served: NodeSet,
+}
+
+/// By the ID of the source.
+#[derive(Debug, Default)]
+pub(super) struct TopicSuccessors(BTreeMap<JobId, Entry>);
+
+impl TopicSuccessors {
+    #[inline]
+    pub(super) fn remove(&mut self, source: &JobId) {
+        if !self.0.is_empty() {
+            self.0.remove(source);
+        }
+    }
+}
+
+impl Store {
+    /// A shared job ends, and another takes its place.
+    #[cold]
+    pub(super) fn note_topic_successor(&mut self, source: JobId, why: Derivation) {
+        let successor = successor_of(&source, why);
+        let found = self.jobs.find(&successor).and_then(|index| self.jobs.extras_at(index).get(TARGETS));
+        let Some(targets) = found else { return };
+        // The jobs of one MOVE share their list.
+        let like = self.topic_successors.0.values().next().map(|entry| &entry.targets);
+        let targets = like.filter(|like| like[..] == *targets).cloned().unwrap_or_else(|| targets.into());
+        self.topic_successors.0.insert(source, Entry { successor, targets, served: NodeSet::EMPTY });
+    }
+
+    /// The open jobs into which the successor of `source` has fanned out, and those of `nodes` that are named for the first time.
+    pub(crate) fn bound_successors(&mut self, source: &JobId, nodes: NodeSet) -> (Vec<JobIndex>, NodeSet) {
+        let Some(entry) = self.topic_successors.0.get_mut(source) else { return Default::default() };
+        let new = nodes.without(entry.served);
+        entry.served = entry.served.union(nodes);
+        let ids =
+            Pairs::new(&entry.targets).map(|(queue, _)| entry.successor.derive(Derivation::Topic, queue));
+        let jobs = ids.filter_map(|id| self.jobs.find(&id));
+        (jobs.filter(|index| self.jobs[*index].phase != Phase::Ended).collect(), new)
+    }
+}
