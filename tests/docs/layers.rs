@@ -139,14 +139,15 @@ fn the_core_handles_a_bounded_number_of_message_kinds() {
         .map(|row| format!("Message::{}", name(row)));
     let notices = table.split("Notice::").skip(1).map(|rest| format!("Notice::{}", name(rest)));
     let kinds: std::collections::BTreeSet<String> = rows.chain(notices).collect();
+    let adapter = ["replication/legacy/", "delivery/routing/legacy.rs"];
     let core: Vec<_> =
-        lines().into_iter().filter(|(file, _)| !file.starts_with("replication/legacy/")).collect();
+        lines().into_iter().filter(|(file, _)| !adapter.iter().any(|part| file.starts_with(part))).collect();
     let is_named = |kind: &&String| {
         let ends_there = |line: &str| line.split(kind.as_str()).skip(1).any(|rest| name(rest).is_empty());
         *kind != "Message::Notice" && !kind.ends_with(':') && core.iter().any(|(_, line)| ends_there(line))
     };
     let handled: Vec<&String> = kinds.iter().filter(is_named).collect();
-    assert!((50..=62).contains(&handled.len()), "{} kinds: {handled:?}", handled.len());
+    assert!((50..=60).contains(&handled.len()), "{} kinds: {handled:?}", handled.len());
 }
 
 #[test]

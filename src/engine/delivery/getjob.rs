@@ -9,8 +9,8 @@ pub(super) mod claims;
 
 use super::Delivery;
 use super::patterns::{LOOK_AGAIN, MOST_LINES, PatternWait};
+use super::routing::legacy::Need;
 use super::routing::matching::POLL;
-use super::routing::transfer::Need;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::ClientId;
 use crate::engine::api::reply::{Refusal, Reply};

@@ -6,7 +6,6 @@ use crate::engine::api::effect::Effects;
 use crate::engine::api::input::{ClientId, Via};
 use crate::engine::api::reply::Reply;
 use crate::engine::api::request::Order;
-use crate::engine::api::request::PauseState;
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::cluster::Heartbeat;
 use crate::engine::delivery::limits;
@@ -74,17 +73,15 @@ impl Engine {
                 }
                 replicator.end_message(store, sender, job, end, out)
             }
-            Message::Pause { queue, input, output } => {
-                self.store.pause_here(&queue, PauseState { input, output })
-            }
             Message::AskNames { .. }
             | Message::Names { .. }
             | Message::NeedJobs { .. }
-            | Message::HaveJobs { .. }
             | Message::Group { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             _ => {
-                if let Some(message) = self.replicator.message(&mut self.store, sender, message, out) {
+                if let Some(message) = self.replicator.message(&mut self.store, sender, message, out)
+                    && let Some(message) = self.delivery.legacy_message(&mut self.store, sender, message, out)
+                {
                     self.feature_message(sender, message, out)
                 }
             }
@@ -262,7 +259,6 @@ impl Engine {
             Message::NeedJobs { queue, count } => {
                 self.delivery.need_jobs(&mut self.store, sender, &queue, count, out)
             }
-            Message::HaveJobs { queue } => self.delivery.have_jobs(&mut self.store, sender, &queue, out),
             Message::Group(word) => {
                 self.delivery.group_message(&mut self.store, &mut self.replicator, sender, *word, out)
             }

@@ -3,7 +3,7 @@
 //!
 //! The coordinator is the first node in an order that all nodes compute alike, of those that can be reached: nobody is
 //! elected, and while the network is cut each side has its own. What it knows is told again when another node takes its
-//! place, and now and then in any case. Nodes of Disque 1.0-rc1 do not take part; they are asked as they ask (`transfer.rs`).
+//! place, and now and then in any case. Nodes of Disque 1.0-rc1 do not take part; they are asked as they ask (`legacy.rs`).
 
 use crate::bus::Matching;
 use crate::bus::internal::Message;

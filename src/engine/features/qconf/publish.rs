@@ -5,7 +5,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::effect::Effects;
 use crate::engine::api::input::UsersChange;
 use crate::engine::api::policy::PolicyField;
-use crate::engine::api::request::PauseState;
+use crate::engine::replication::legacy;
 use crate::engine::runtime::event::Event;
 use crate::engine::store::Store;
 use crate::engine::store::policy::FieldValue;
@@ -22,9 +22,7 @@ pub(crate) fn change_policy(store: &mut Store, name: &[u8], values: Vec<FieldVal
     let rows = store.set_policy(name, values);
     let told = send_rows(store, &rows, out);
     if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {
-        let PauseState { input, output } = store.queues.policies.untimed_pause(name);
-        let message = Message::Pause { queue: name.to_vec().into(), input, output };
-        store.nodes.send_all(store.nodes.members().without(told), &message, out);
+        legacy::tell_pause(store, store.nodes.members().without(told), name, out);
     }
     note_deletions(store);
 }

@@ -10,6 +10,7 @@ use super::Replicator;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Features, Notice, Totals};
 use crate::engine::api::effect::{Effects, Hold, Outgoing};
+use crate::engine::api::request::PauseState;
 use crate::engine::replication::send;
 use crate::engine::runtime::handles::JobIndex;
 use crate::engine::store::Store;
@@ -58,6 +59,7 @@ impl Replicator {
             }
             Message::LacksReplicas { job } => self.repair_soon(store, &job),
             Message::Ended { job, reason } => self.reason_message(store, job, reason, out),
+            Message::Pause { queue, input, output } => store.pause_here(&queue, PauseState { input, output }),
             other => return Some(other),
         }
         None
@@ -145,6 +147,12 @@ pub(super) fn warn(store: &mut Store, nodes: NodeSet, id: JobId, out: &mut Effec
 pub(super) fn disown(store: &mut Store, node: NodeIndex, id: JobId, out: &mut Effects) -> bool {
     let message = Message::Holders { job: id, nodes: Vec::new().into() };
     store.nodes.extended().contains(node) && store.nodes.send(node, Outgoing::Other(Box::new(message)), out)
+}
+
+/// Tells nodes that know no policies how a queue is paused.
+pub(crate) fn tell_pause(store: &mut Store, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
+    let PauseState { input, output } = store.queues.policies.untimed_pause(queue);
+    store.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
 }
 
 /// Asks a holder to queue a job when it is due. False if it could not do that.

@@ -1,0 +1,198 @@
+//! The routing part of the adapter for older nodes, whose other part is `replication/legacy`.
+//!
+//! Disque 1.0-rc1 and version 0.1.0 know no coordinators (`matching.rs`). They ask for jobs by NEEDJOBS, and are asked so: all
+//! of them rarely, and those that lately had jobs often. Version 0.1.0 is told by HAVEJOBS when there are jobs after all.
+
+use crate::bus::MAX_JOBS;
+use crate::bus::internal::Message;
+use crate::engine::api::effect::Effects;
+use crate::engine::delivery::Delivery;
+use crate::engine::runtime::handles::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::queue::discipline::Taker;
+use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet};
+
+/// How many are asked of everybody: the point is to find out who has any.
+const WANTED_OF_ALL: u32 = 1;
+/// First and longest pause between two questions to everybody.
+const ALL_PAUSE: ExpBackoff = ExpBackoff::new(Millis(2_000), Millis(30_000));
+/// First and longest pause between two questions to known providers.
+const PROVIDERS_PAUSE: ExpBackoff = ExpBackoff::new(Millis(25), Millis(2_000));
+/// How long it is remembered that a node of version 0.1.0 asked in vain: longer than its questions lie apart.
+const INTEREST: Millis = Millis(65_000);
+/// How long after HAVEJOBS the next nodes are told, if jobs still wait: several round trips.
+const NEXT_OFFER: Millis = Millis(50);
+
+/// Why jobs are asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// A client found nothing, or waits.
+    Clients,
+    /// The last job was taken; more will soon be wanted if others send them.
+    ReachedZero,
+}
+
+impl Delivery {
+    /// Takes in a message that only older nodes send. Returns any other.
+    pub(crate) fn legacy_message<'a>(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        message: Message<'a>,
+        out: &mut Effects,
+    ) -> Option<Message<'a>> {
+        let Message::HaveJobs { queue } = message else { return Some(message) };
+        self.have_jobs(store, sender, &queue, out);
+        None
+    }
+
+    /// Asks other nodes for jobs of a queue that exists, if it is time to.
+    pub(crate) fn need(&mut self, store: &mut Store, name: QueueId, need: Need, out: &mut Effects) {
+        if store.nodes.is_alone() || store.nodes.is_leaving() {
+            return;
+        }
+        let (now, old) = (store.rt.now, store.old_members());
+        if old.is_empty() {
+            return;
+        }
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        if need == Need::ReachedZero
+            && queue.traffic.as_ref().is_none_or(|traffic| traffic.import_rate(now) == 0)
+        {
+            return;
+        }
+        let waiting = queue.line.len();
+        let traffic = queue.traffic_mut(now);
+        traffic.purge_providers(now);
+        let providers = traffic.provider_set(now).intersection(old);
+        let wanted = traffic.wanted(providers.len(), waiting, now);
+        let ask_all = now > traffic.all.next(ALL_PAUSE);
+        if ask_all {
+            traffic.all.asked(now);
+        }
+        let ask_providers = !providers.is_empty()
+            && (need == Need::ReachedZero || now > traffic.providers_asked.next(PROVIDERS_PAUSE));
+        if ask_providers {
+            traffic.providers_asked.asked(now);
+        }
+        if ask_all {
+            let others = if ask_providers { old.without(providers) } else { old };
+            self.ask(store, others, name, WANTED_OF_ALL, out);
+        }
+        if ask_providers {
+            self.ask(store, providers, name, wanted, out);
+        }
+    }
+
+    fn ask(&mut self, store: &mut Store, nodes: NodeSet, name: QueueId, count: u32, out: &mut Effects) {
+        if nodes.intersection(store.nodes.linked()).is_empty() {
+            return;
+        }
+        let queue = store.queues.name(name).to_vec().into();
+        self.routing.totals.messages += u64::from(nodes.intersection(store.nodes.linked()).len());
+        store.nodes.send_all(nodes, &Message::NeedJobs { queue, count }, out);
+    }
+
+    /// Asks old nodes on behalf of a queue's waiting clients, and sees to it that it asks again while they wait.
+    pub(crate) fn keep_asking(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        if store.old_members().is_empty() {
+            return;
+        }
+        self.need(store, name, Need::Clients, out);
+        let now = store.rt.now;
+        let Some(traffic) = store.queues.queue_mut(name).and_then(|queue| queue.traffic.as_mut()) else {
+            return;
+        };
+        let mut at = traffic.all.next(ALL_PAUSE);
+        if !traffic.providers.is_empty() {
+            at = at.min(traffic.providers_asked.next(PROVIDERS_PAUSE));
+        }
+        // Strictly later than the pause allows.
+        self.look_by(store, name, at.max(now) + Millis(1));
+    }
+
+    /// Asks the older ones of these nodes for the queue in a slot, if it has waiting clients.
+    pub(super) fn ask_returned_legacy(
+        &mut self,
+        store: &mut Store,
+        slot: usize,
+        nodes: NodeSet,
+        out: &mut Effects,
+    ) {
+        let nodes = nodes.intersection(store.old_members());
+        let Some((name, queue)) = store.queues.slot(slot) else { return };
+        if !nodes.is_empty() && !store.nodes.is_leaving() && !queue.line.is_empty() {
+            self.ask(store, nodes, name, WANTED_OF_ALL, out);
+            self.keep_asking(store, name, out);
+        }
+    }
+
+    /// NEEDJOBS from an older node.
+    pub(super) fn serve_legacy(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        name: &[u8],
+        count: u32,
+        out: &mut Effects,
+    ) {
+        let now = store.rt.now;
+        let hears_offers = store.nodes.extended().intersection(store.old_members()).contains(sender);
+        let found = store.queues.find_queue(name).map(|(id, _)| id);
+        let Some(id) = found.or_else(|| hears_offers.then(|| store.queues.intern(name))) else { return };
+        let queue = store.queues.open(id, now);
+        let len = queue.may_go();
+        // RC1 asks for clients that may be gone. What was imported is not passed on to it, or jobs would be passed around
+        // among nodes that all ask.
+        let imports = queue.traffic.as_ref().is_some_and(|traffic| traffic.import_rate(now) > 0);
+        if !queue.has_next_for(Taker::Node) || (imports && !hears_offers) {
+            if hears_offers {
+                queue.traffic_mut(now).add_asker(sender, now + INTEREST);
+            }
+            return;
+        }
+        let count = count.clamp(1, MAX_JOBS) as usize;
+        // One question must not empty the queue.
+        let count = if len >= 2 * count { count } else { (len / 2).max(1) };
+        self.give_away(store, id, sender, count, out);
+    }
+
+    /// If jobs wait here that nobody here takes, tells nodes that have asked for some: one node for each job.
+    pub(super) fn tell_askers(&mut self, store: &mut Store, name: QueueId, out: &mut Effects) {
+        let (now, linked) = (store.rt.now, store.nodes.linked());
+        let Some(queue) = store.queues.queue_mut(name) else { return };
+        if !queue.has_next_for(Taker::Node) || !queue.line.is_empty() {
+            return;
+        }
+        let (jobs, mut told) = (queue.len(), NodeSet::EMPTY);
+        let traffic = queue.traffic_mut(now);
+        traffic.askers.retain(|(node, until)| {
+            let tell = (told.len() as usize) < jobs && linked.contains(*node) && *until > now;
+            if tell {
+                told.insert(*node);
+            }
+            !tell && *until > now
+        });
+        if traffic.has_askers() {
+            // Those who are told may need it no more.
+            self.look_by(store, name, now + NEXT_OFFER);
+        }
+        let queue = store.queues.name(name).to_vec().into();
+        store.nodes.send_all(told, &Message::HaveJobs { queue }, out);
+    }
+
+    /// HAVEJOBS: jobs wait at another node that was asked in vain.
+    fn have_jobs(&mut self, store: &mut Store, sender: NodeIndex, name: &[u8], out: &mut Effects) {
+        let now = store.rt.now;
+        let Some(id) = store.queues.find(name) else { return };
+        let Some(queue) = store.queues.queue_mut(id) else { return };
+        let waiting = queue.line.len();
+        let traffic = queue.traffic_mut(now);
+        traffic.add_provider(sender, now);
+        if waiting > 0 && !store.nodes.is_leaving() {
+            let wanted = traffic.wanted(1, waiting, now);
+            traffic.providers_asked.asked(now);
+            self.ask(store, NodeSet::only(sender), id, wanted, out);
+        }
+    }
+}
