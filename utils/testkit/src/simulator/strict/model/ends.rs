@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::SECOND;
-use super::super::disruption::{ALL_NODES, Kind, PROPAGATION};
+use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
 use super::super::history::{Call, Reply, duration, from_unix_ms, ms};
 use super::super::scenario::nodes_in;
 use super::families::{Family, Source};
@@ -342,7 +342,13 @@ impl<'a> Model<'a> {
             limit.and_then(|limit: usize| job.deliveries.get(limit - 1)).map(|delivery| delivery.at);
         let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
         // A job with deliveries left that was delivered in vain gets a dead letter at its expiry.
-        let is_cut_short = limit.is_some() && !job.deliveries.is_empty();
+        // "If its TTL would end before its next attempt" includes an attempt that fails at the read of its spilled body.
+        let is_unread = |entry: &Disruption| {
+            entry.kind == Kind::ReadErrors && entry.affects(job.holders(job.expires.saturating_sub(SKEW + 1)))
+        };
+        let is_attempted =
+            !job.deliveries.is_empty() || self.timeline.during(job.expires, job.expires).any(is_unread);
+        let is_cut_short = limit.is_some() && is_attempted;
         let expired = (is_cut_short || self.is_barrier(job) || policy("dead-expired").may_be(&["yes"]))
             .then(|| job.expires.saturating_sub(SKEW));
         // Its next attempt would fall after its TTL.
