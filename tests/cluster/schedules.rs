@@ -127,3 +127,43 @@ fn cron_run_adds_no_job_while_the_memory_is_full() {
     net.control(0, disque::internals::Control::ShellMemory(net.nodes[0].settings.maxmemory));
     assert!(net.say(0, "CRON RUN report").starts_with("-OOM"));
 }
+
+/// How many jobs wait in the queue, at all nodes.
+fn queued(net: &mut Net, places: [Place; 3]) -> u64 {
+    places.into_iter().map(|place| net.say(place, "QLEN q")[1..].parse::<u64>().expect("a length")).sum()
+}
+
+#[test]
+fn a_schedule_that_has_fallen_behind_catches_up_at_once() {
+    for (missed, by_restart) in [("all", false), ("one", false), ("all", true), ("skip", true)] {
+        let mut net = Net::cluster(3);
+        net.say(0, &format!("CRON SET beat EVERY 1s QUEUE q BODY x RETRY 1h MISSED {missed}"));
+        let mut places = [0, 1, 2];
+        if by_restart {
+            (0..3).for_each(|place| net.kill(place));
+            net.run(Millis(20_000));
+            places = places.map(|place| net.restart(place));
+        } else {
+            net.say(0, "PAUSE q in bcast");
+            net.run(Millis(20_000));
+            net.say(0, "PAUSE q none bcast");
+        }
+        net.run(Millis(20_500));
+        let jobs = queued(&mut net, places);
+        assert!((40..=41).contains(&jobs), "MISSED {missed}, restart {by_restart}: {jobs} jobs");
+    }
+}
+
+#[test]
+fn the_next_node_adds_the_jobs_that_the_first_one_must_refuse() {
+    let mut net = Net::cluster(3);
+    net.say(0, "CRON SET beat EVERY 5s QUEUE q BODY x RETRY 1h");
+    net.run(Millis(10_000));
+    let home = home(&mut net);
+    net.set_disk_failing(home, true);
+    for ticks in 3..=20 {
+        net.run(Millis(5000));
+        let jobs = queued(&mut net, [0, 1, 2]);
+        assert!((ticks - 1..=ticks).contains(&jobs), "{jobs} jobs after {ticks} ticks");
+    }
+}

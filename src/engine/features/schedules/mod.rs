@@ -37,6 +37,8 @@ pub(super) const COPIES_TIME: Millis = Millis(5000);
 const LOOK_AGAIN: Millis = Millis(500);
 /// The same while the node joins: the others may have added the job while it was down.
 const JOINING_LOOK_AGAIN: Millis = Millis(20);
+/// How long a node leaves a time to each node before it, once one of them was refused its job.
+const AFTER_REFUSAL: Millis = Millis(1000);
 /// How late a time may get its job that counts as missed only then.
 const IN_TIME: Millis = Millis(60_000);
 /// For how long a job keeps its time to itself beyond the next two times: longer than nodes need to hear of it.
@@ -52,6 +54,8 @@ struct Plan {
     /// When this node noticed that it had come.
     noticed: Option<UnixMillis>,
     look_at: UnixMillis,
+    /// This node has settled the time before, when this one had come already. So it leaves this one to nobody.
+    is_catching_up: bool,
     /// Why the job for that time was refused last.
     refusal: Option<Refusal>,
 }
@@ -113,7 +117,15 @@ impl Schedules {
         let Some(known) = known_schedule(store, name).filter(|known| !known.is_paused) else { return };
         let Some(timing) = known.schedule.timing() else { return };
         let (due, missed) = (timing.after(known.settled), known.schedule.missed());
-        let plan = Plan { timing, missed, due, noticed: None, look_at: UnixMillis::NEVER, refusal: None };
+        let plan = Plan {
+            timing,
+            missed,
+            due,
+            noticed: None,
+            look_at: UnixMillis::NEVER,
+            is_catching_up: false,
+            refusal: None,
+        };
         self.plans.insert(name.into(), plan);
         if let Some(due) = due {
             self.plan_schedule(store, name, due);
@@ -173,7 +185,7 @@ impl Schedules {
         if store.rt.is_joining {
             return self.plan_schedule(store, name, now + JOINING_LOOK_AGAIN);
         }
-        if acts_at > now {
+        if acts_at > now && !plan.is_catching_up {
             return self.plan_schedule(store, name, acts_at.min(now + LOOK_AGAIN));
         }
         let last = plan.timing.last_until(due, now);
@@ -268,6 +280,9 @@ impl Schedules {
         let mut values = vec![(field.into(), Some(run.into_bytes().into()))];
         values.extend(end_of_refusal(store, name));
         self.update_schedule(store, name, values, out);
+        if let Some(plan) = self.plans.get_mut(name) {
+            plan.is_catching_up = plan.due.is_some_and(|due| due <= store.rt.now);
+        }
     }
 
     /// Sets or deletes fields of a schedule in the whole cluster, and plans its next run.
@@ -347,7 +362,11 @@ fn patience_with(store: &Store, name: &[u8]) -> Millis {
     let place = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);
     // The others leave a leaving node out of the order.
     let before = if store.nodes.is_leaving() { order.len() - 1 } else { place };
-    Millis(before as u64 * 2 * store.rt.settings.node_timeout.0)
+    let is_refused = before > 0
+        && store.queues.policies.schedule(name, REFUSED_FIELD).is_some()
+        && known_schedule(store, name).is_some_and(|known| told_refusal(store, name, &known).is_some());
+    let each = 2 * store.rt.settings.node_timeout.0;
+    Millis(before as u64 * if is_refused { each.min(AFTER_REFUSAL.0) } else { each })
 }
 
 /// The queue of the schedule with this name.
