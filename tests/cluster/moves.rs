@@ -157,3 +157,28 @@ fn a_holder_that_was_away_keeps_the_source_until_it_accepts_the_replacement() {
         assert_eq!(survivors(&mut net, &[if accepts { "dst" } else { "src" }]), JOBS);
     }
 }
+
+#[test]
+fn a_job_that_expires_while_its_move_awaits_a_holder_gets_one_dead_letter() {
+    for is_topic in [false, true] {
+        let mut net = Net::cluster(3);
+        net.say(0, "QCONF SET src dead-expired yes");
+        net.say(0, "QCONF SET dst dead-expired yes");
+        if is_topic {
+            net.say(0, "QBIND dst bound");
+        }
+        for _ in 0..JOBS {
+            net.add_job(0, "ADDJOB src x 1000 TTL 8");
+        }
+        net.run(Millis(1000));
+        net.freeze(2);
+        net.run(Millis(1000));
+        assert_eq!(net.say(0, "MOVE src dst"), "+OK");
+        net.run(Millis(22_000));
+        net.thaw(2);
+        net.run(Millis(60_000));
+        let letters = ["src.dead", "dst.dead"].map(|queue| waiting(&mut net, 0..3, &[queue]).len());
+        assert_eq!(letters, [0, JOBS], "topic: {is_topic}");
+        assert_eq!(net.jobs(), 3 * JOBS);
+    }
+}

@@ -91,11 +91,12 @@ pub(crate) fn on_timer(store: &mut Store, replicator: &mut Replicator, index: Jo
 
 /// A job's life is over. Everybody finds out alone; only a producer that waits must be told.
 pub(crate) fn expire(store: &mut Store, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
-    if store.jobs[index].phase == Phase::Replicating {
+    if store.jobs[index].phase == Phase::Replicating && !replicator.finish_expiring_move(store, index, out) {
         return replicator.give_up(store, index, Refusal::GoneBeforeReplicated, out);
     }
     if store.jobs[index].phase == Phase::Ended {
-        if store.jobs[index].flags.contains(JobFlags::DONE) {
+        let job = &store.jobs[index];
+        if job.flags.contains(JobFlags::DONE) || job.end_reason() == Some(EndReason::Moved) {
             handoff::refuse_late_letter(store, &{ store.jobs[index].id });
         }
         // By the clocks of others, who have not been told yet, it may live on, and they may want copies here.
@@ -105,6 +106,9 @@ pub(crate) fn expire(store: &mut Store, replicator: &mut Replicator, index: JobI
     let is_dead = dead_letter::dead_letter_expired(store, replicator, index, is_responsible, out);
     let why = if is_dead { EndReason::Dead } else { EndReason::Expired };
     if store.jobs[index].is_shared() && store.jobs[index].is_owned() {
+        if !is_dead && handoff::is_being_moved(store, &store.jobs[index]) {
+            handoff::refuse_late_letter(store, &{ store.jobs[index].id });
+        }
         // A holder whose replica lasts a moment longer must not take it over.
         store.recently_removed.insert_with(store.jobs[index].id, Some(why), store.rt.now);
     }

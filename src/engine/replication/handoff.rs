@@ -52,6 +52,24 @@ impl Replicator {
         }
     }
 
+    /// A job expires while it awaits replicas. If it is a moved job that another node holds, it expires there too, perhaps with a
+    /// dead letter. So it takes the place of its source after all. False for any other job.
+    pub(crate) fn finish_expiring_move(
+        &mut self,
+        store: &mut Store,
+        index: JobIndex,
+        out: &mut Effects,
+    ) -> bool {
+        let is_moved = matches!(self.pending.of(index).then, Then::End(_, EndReason::Moved))
+            && is_held_elsewhere(&store.jobs[index]);
+        if is_moved {
+            let then = self.end_waiting(store, index);
+            store.activate(index);
+            create::created(store, then, store.jobs[index].id, out);
+        }
+        is_moved
+    }
+
     /// Replaces a job by the successor that was admitted for it, and ends it for this reason.
     pub(crate) fn hand_off(
         &mut self,
@@ -207,7 +225,7 @@ pub(crate) fn follow_successor(store: &mut Store, index: JobIndex, out: &mut Eff
     false
 }
 
-/// A worker has done a job of which this node keeps no record. A dead letter of it that arrives later is refused.
+/// A job of which this node keeps no record is done or moved. A dead letter of it that arrives later is refused.
 #[cold]
 pub(crate) fn refuse_late_letter(store: &mut Store, job: &JobId) {
     store.recently_removed.insert(successor_of(job, Derivation::DeadLetter), store.rt.now);
@@ -229,12 +247,26 @@ pub(crate) fn resume_hand_off(store: &mut Store, index: JobIndex, out: &mut Effe
         || follow_successor(store, index, out)
 }
 
-/// Whether the owner of an expiring job was moving it, and the new job has not come into being.
+/// Whether the owner of an expiring job was moving it, and no new job will outlive it or get a dead letter.
 pub(crate) fn is_move_unfinished(store: &Store, job: &Job) -> bool {
     let next = store.jobs.find(&successor_of(&job.id, Derivation::Move));
     job.phase == Phase::HandingOff
-        && next.is_none_or(|next| store.jobs[next].phase == Phase::Replicating)
+        && next.map(|next| &store.jobs[next]).is_none_or(|next| {
+            next.phase == Phase::Replicating
+                && !is_held_elsewhere(next)
+                && next.expires_at() <= store.rt.now + Millis(1000)
+        })
         && !store.remembers(&successor_of(&job.id, Derivation::DeadLetter))
+}
+
+/// Whether this node has made the job that is to take this one's place in another queue, and that exists elsewhere too.
+pub(crate) fn is_being_moved(store: &Store, job: &Job) -> bool {
+    let next = || store.jobs.find(&successor_of(&job.id, Derivation::Move));
+    job.phase == Phase::HandingOff && next().is_some_and(|next| is_held_elsewhere(&store.jobs[next]))
+}
+
+fn is_held_elsewhere(job: &Job) -> bool {
+    !job.replicas().confirmed().without(NodeSet::only(NodeIndex::MYSELF)).is_empty()
 }
 
 /// Whether a hand-off of this job has begun, here or elsewhere. The job then must not be queued or counted as waiting.
