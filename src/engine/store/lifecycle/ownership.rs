@@ -475,7 +475,9 @@ impl Store {
         let owner = Some(owner).filter(|id| *id != Version::UNKNOWN_OWNER).and_then(|id| self.holder_row(id));
         let mut job = self.jobs.edit(index);
         job.set_version(term, step);
-        if job.is_shared() && (owner != Some(NodeIndex::MYSELF) || !job.is_owned()) {
+        // This node wrote the record under an earlier ID. Nobody else would take an at-most-once job over.
+        let is_own = job.is_at_most_once() && term > 0 && !record.announces && !record.is_unconfirmed;
+        if job.is_shared() && !(job.is_owned() && (is_own || owner == Some(NodeIndex::MYSELF))) {
             job.set_owner(owner, record.announces);
             job.ownership.set(CONTESTED, true);
             job.ownership.set_stage(Stage::from_number(record.stage));
