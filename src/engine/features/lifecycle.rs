@@ -53,14 +53,15 @@ impl FeatureSet {
     pub(crate) fn next_feature_work(&self, store: &Store) -> Option<UnixMillis> {
         let scans = (self.purges.has_work() || self.resumption.has_work() || self.transfers.has_work())
             .then_some(store.rt.now);
+        // Moves and replays add jobs, which the start barrier holds back.
+        let adding = [self.moves.next_deadline(), self.replays.next_deadline()];
         let times = [
             scans,
+            adding.into_iter().flatten().min().filter(|_| !store.rt.is_joining),
             self.missed_bindings.next_deadline(),
             self.end_waits.next_deadline(),
             self.schedules.next_deadline(),
-            self.moves.next_deadline(),
             self.shipments.next_deadline(),
-            self.replays.next_deadline(),
             self.readings.next_deadline(),
             self.questions.next_deadline(),
             self.forwards.next_deadline(),
@@ -86,7 +87,9 @@ impl FeatureSet {
         self.schedules.run_schedules(store, replicator, searches, out);
         self.moves.continue_moves(store, replicator, out);
         self.shipments.go_on_shipping(store, out);
-        self.replays.continue_replays(store, replicator, searches, &mut self.readings, out);
+        if !store.rt.is_joining {
+            self.replays.continue_replays(store, replicator, searches, &mut self.readings, out);
+        }
         for page in self.readings.continue_readings(store, out) {
             self.replays.replay_page(store, replicator, searches, page, out);
         }

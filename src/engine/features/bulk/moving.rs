@@ -238,6 +238,9 @@ impl Moves {
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
+        if store.rt.is_joining {
+            return;
+        }
         let (now, began) = (store.rt.now, store.rt.effort);
         let mut due: Vec<&mut Task> =
             self.tasks.iter_mut().filter(|task| task.is_running && task.next_at <= now).collect();

@@ -190,12 +190,14 @@ impl Replays {
             return out.reply(client, known.map_or(Reply::Words(Vec::new()), |at| tasks[at].state()));
         };
         let into = into.unwrap_or(queue);
-        // The same replay may be repeated.
-        if known.is_some_and(|at| {
-            tasks[at].is_running() && (name != Some(&tasks[at].name) || *into != *tasks[at].into)
-        }) {
+        // The same replay may be repeated, and then still covers what it was asked for.
+        let running = known.map(|at| &tasks[at]).filter(|task| task.is_running());
+        if running
+            .is_some_and(|task| name != Some(&task.name) || *into != *task.into || filter != task.filter)
+        {
             return out.reply(client, Reply::Refused(Refusal::IsReplaying));
         }
+        let (from, to) = running.map_or((from, to), |task| (from.min(task.from), to.max(task.to)));
         known.into_iter().for_each(|at| drop(tasks.remove(at)));
         if !task_limit::make_room(tasks, restriction.as_deref()) {
             return out.reply(client, Reply::Refused(Refusal::TooManyReplays));
