@@ -203,7 +203,9 @@ impl<'a> Model<'a> {
                     && !other.has("PREPARED")
                     && self.timeline.data_losses(ALL_NODES, other.sent, at) == 0
                     && !self.is_purged(&job.queue, job.family, job.created, at);
-            let involved = job.holders(at) | 1 << family.call().node;
+            // A fault matters "if it hits a node that holds the job or gets a command for it".
+            let adding = if other.finished >= family.sent { 1 << other.call().node } else { 0 };
+            let involved = job.holders(at) | 1 << family.call().node | adding;
             // A job's only copy cannot be found while its node restarts.
             let is_hidden = job.replicate == 1 && !self.timeline.is_quiet(other.sent.min(family.sent), at);
             let may_be_replaced = self
