@@ -159,8 +159,11 @@ pub(crate) fn take_end(
     out: &mut Effects,
 ) {
     let at = end.sent_at.unwrap_or(store.rt.now) - Millis(end.age.into());
+    // A holder that made its own replica of a dead letter may know no bound queues. A single confirmation has the sender check.
+    let is_plain = |index| store.jobs.extras_at(index).get(TARGETS).is_none();
+    let number = end.number.filter(|_| !store.jobs.find(&id).is_some_and(is_plain));
     replicate_fan_out(store, replicator, sender, &id, at);
-    replicator.end_message(store, sender, id, end, out);
+    replicator.end_message(store, sender, id, End { number, ..end }, out);
     store.date_fan_out(&id, at);
 }
 
