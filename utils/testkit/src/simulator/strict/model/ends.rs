@@ -195,6 +195,19 @@ impl<'a> Model<'a> {
         if job.origins.iter().any(|entry| entry.fanned_out) && self.members(job.family).any(is_undone) {
             return Some("replaced before its fan-out was recorded");
         }
+        // "A confirmed job is delivered until it is acknowledged": nobody was told of this successor, and its source is back.
+        let is_back = |entry: &Entry| {
+            entry
+                .source
+                .is_some_and(|source| self.jobs[source].at(gone).held != 0 && self.jobs[source].gone() > gone)
+        };
+        let is_unsynced = |fault: &Disruption| fault.kind == Kind::Blackout && fault.from >= job.born();
+        if job.deliveries.is_empty()
+            && job.origins.iter().any(is_back)
+            && self.timeline.during(job.born(), job.born() + SECOND / 10).any(is_unsynced)
+        {
+            return Some("undone by a blackout");
+        }
         // A successor counts once it has its replicas. Its source is kept until then, or until the successor's TTL is over.
         let mut sources = job.origins.iter().filter_map(|entry| entry.source);
         if !job.was_queued()
