@@ -167,3 +167,31 @@ fn the_next_node_adds_the_jobs_that_the_first_one_must_refuse() {
         assert!((ticks - 1..=ticks).contains(&jobs), "{jobs} jobs after {ticks} ticks");
     }
 }
+
+#[test]
+fn a_restart_of_all_nodes_repeats_no_tick_of_a_schedule_with_a_key() {
+    let mut net = Net::cluster(3);
+    net.say(0, &format!("{BEAT} DEDUP k"));
+    assert!(net.run_until(Millis(61_000), |net| net.jobs() > 0).is_some());
+    net.run(Millis(1000));
+    assert_eq!(dates(&mut net, 0), ["08:01"]);
+    (0..3).for_each(|place| net.kill(place));
+    let places = [0, 1, 2].map(|place| net.restart(place));
+    net.run(Millis(40_000));
+    assert_eq!(queued(&mut net, places), 0);
+}
+
+#[test]
+fn a_tick_that_fell_due_in_an_outage_of_under_a_minute_is_not_missed() {
+    let mut net = Net::cluster(3);
+    net.say(0, "CRON SET beat EVERY 5m QUEUE q BODY x MISSED skip");
+    assert!(net.run_until(Millis(301_000), |net| net.jobs() > 0).is_some());
+    net.run(Millis(1000));
+    assert_eq!(dates(&mut net, 0), ["08:05"]);
+    net.run(Millis(289_000));
+    (0..3).for_each(|place| net.kill(place));
+    net.run(Millis(60_000));
+    let places = [0, 1, 2].map(|place| net.restart(place));
+    net.run(Millis(3000));
+    assert_eq!(dates(&mut net, places[0]), ["08:10"]);
+}

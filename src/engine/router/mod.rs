@@ -207,7 +207,10 @@ impl Engine {
                     self.features.joining.was_alone(&mut self.store);
                 }
             }
-            Input::Control(Control::Shutdown) => ownership::announce_stop(&mut self.store, out),
+            Input::Control(Control::Shutdown) => {
+                self.store.store_policies(out);
+                ownership::announce_stop(&mut self.store, out)
+            }
             Input::Control(Control::Stalled(time)) => {
                 self.features.joining.node_stalled(&mut self.store, time)
             }

@@ -179,8 +179,9 @@ impl Schedules {
         let plan = self.plans.get_mut(name).expect("only schedules with a plan have a time");
         let Some(due) = plan.due else { return self.look_at(name, UnixMillis::NEVER) };
         let noticed = *plan.noticed.get_or_insert(now);
-        // A node that was away hears first what the others did meanwhile.
-        let was_away = noticed.since(due) > timeout && !store.nodes.is_alone();
+        // A node that was away hears first what the others did meanwhile. Those that answer have told it at the start barrier.
+        let is_unheard = |node| !store.nodes.current().contains(node) || !store.nodes.is_answering(node);
+        let was_away = noticed.since(due) > timeout && store.nodes.members().iter().any(is_unheard);
         let acts_at = noticed + if was_away { patience.max(timeout) } else { patience };
         if store.rt.is_joining {
             return self.plan_schedule(store, name, now + JOINING_LOOK_AGAIN);
@@ -280,6 +281,10 @@ impl Schedules {
         let mut values = vec![(field.into(), Some(run.into_bytes().into()))];
         values.extend(end_of_refusal(store, name));
         self.update_schedule(store, name, values, out);
+        // Once a job with the schedule's own key is over, only this record keeps a restart from adding it again.
+        if known.schedule.unique().is_some() {
+            store.store_policies_by(store.rt.now);
+        }
         if let Some(plan) = self.plans.get_mut(name) {
             plan.is_catching_up = plan.due.is_some_and(|due| due <= store.rt.now);
         }

@@ -172,7 +172,7 @@ impl Store {
         self.store_policies_by(self.storing_policies.last + STORED_EVERY);
     }
 
-    fn store_policies_by(&mut self, at: UnixMillis) {
+    pub(crate) fn store_policies_by(&mut self, at: UnixMillis) {
         let has_many = self.queues.policies.unsaved_rows() >= MOST_UNSAVED;
         let due = self.storing_policies.not_later_than(if has_many { self.rt.now } else { at });
         self.rt.work_by(due);
