@@ -246,3 +246,20 @@ fn a_lease_that_is_longer_than_the_retry_time_outlasts_a_restart() {
         assert_eq!(net.take(place, "q"), Some(job));
     }
 }
+
+#[test]
+fn a_producer_does_not_wait_for_a_node_that_has_no_room_for_replicas() {
+    for is_disk in [false, true] {
+        let mut net = Net::cluster(3);
+        if is_disk {
+            net.set_disk_failing(2, true)
+        } else {
+            net.set_short_of_memory(2, true)
+        }
+        for (options, is_confirmed) in [("RETRY 9", true), ("DEDUP k", true), ("REPLICATE 3", false)] {
+            let client = net.tell(0, &format!("ADDJOB q x 5000 {options}"));
+            let answer = net.await_answer(0, client, Millis(100));
+            assert_eq!(answer.is_some_and(|answer| answer.contains("D-")), is_confirmed, "{options}");
+        }
+    }
+}

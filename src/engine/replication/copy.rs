@@ -83,8 +83,14 @@ impl Replicator {
     pub(super) fn place_elsewhere(&mut self, store: &mut Store, index: JobIndex, out: &mut Effects) {
         let possible = if store.nodes.is_leaving() { store.nodes.members().len().max(1) } else { u32::MAX };
         let (deadline, fewest) = (store.rt.now + PLACING, possible.min(store.jobs[index].replicate().into()));
-        let waiting =
-            Waiting { then: Then::Nothing, deadline, fewest, settles_at: deadline, reserves_room: true };
+        let waiting = Waiting {
+            then: Then::Nothing,
+            deadline,
+            fewest,
+            settles_at: deadline,
+            full: NodeSet::EMPTY,
+            reserves_room: true,
+        };
         self.begin_copying(store, index, waiting, out);
     }
 
@@ -147,7 +153,28 @@ impl Replicator {
         let is_last_chance = waiting.settles_at.is_never() && !job.holders().contains(NodeIndex::MYSELF);
         let silent =
             if is_last_chance { store.nodes.reachable().without(job.replicas().confirmed()) } else { silent };
-        copies >= waiting.fewest && (silent.is_empty() || waiting.settles_at <= store.rt.now)
+        copies >= waiting.fewest && (waiting.full.contains_all(silent) || waiting.settles_at <= store.rt.now)
+    }
+
+    /// A node has no room for a job that waits for copies. Only a job that may settle for fewer does without it.
+    pub(super) fn copy_refused(
+        &mut self,
+        store: &mut Store,
+        sender: NodeIndex,
+        index: JobIndex,
+        out: &mut Effects,
+    ) {
+        let waiting = self.pending.of(index);
+        if waiting.settles_at.is_never() || store.lacks_place(index) {
+            return;
+        }
+        let full = waiting.full.union(NodeSet::only(sender));
+        self.pending.insert(index, &store.jobs[index], Waiting { full, ..waiting });
+        let flags = &mut store.jobs[index].flags;
+        flags.set_tries(flags.tries().max(2));
+        if self.has_copies(store, index) {
+            self.replicated(store, index, out);
+        }
     }
 
     /// A node can be talked to again: jobs that wait for copies may get them there.
@@ -308,7 +335,7 @@ pub(super) fn wait_terms(store: &Store, then: Then, draft: &Draft) -> Waiting {
     // A reachable holder gives up the source for its successor, so the successor must not do without that copy.
     let settles_at = if matches!(then, Then::End(..)) { UnixMillis::NEVER } else { store.rt.now + SETTLING };
     let (deadline, fewest) = (replication_deadline(store, draft.timeout), u32::from(draft.replicate_min));
-    Waiting { then, deadline, fewest, settles_at, reserves_room: draft.reserves_room }
+    Waiting { then, deadline, fewest, settles_at, full: NodeSet::EMPTY, reserves_room: draft.reserves_room }
 }
 
 /// When a producer with this timeout gets NOREPL; never for 0.

@@ -7,7 +7,7 @@ use crate::engine::runtime::handles::{JobIndex, QueueId};
 use crate::engine::store::job::Job;
 use crate::engine::store::slot_map::SlotMap;
 use crate::engine::store::tenants::Usage;
-use crate::types::{EndReason, JobId, KeyMark, UnixMillis};
+use crate::types::{EndReason, JobId, KeyMark, NodeSet, UnixMillis};
 
 /// A job that waits for its copies, mostly with a client that waits for them too.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +17,8 @@ pub(crate) struct Waiting {
     /// So many copies are enough if there are no more nodes, or if the others do not answer until `settles_at`.
     pub(crate) fewest: u32,
     pub(crate) settles_at: UnixMillis,
+    /// The nodes that have said that they have no room, and are not waited for.
+    pub(crate) full: NodeSet,
     /// Whether the job counts against the length limit of its queue meanwhile.
     pub(crate) reserves_room: bool,
 }

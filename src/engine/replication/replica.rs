@@ -28,11 +28,11 @@ impl Replicator {
         out: &mut Effects,
     ) {
         self.take_requested_body(store, &image);
-        // Silence makes the other node ask somebody else.
+        // Without a confirmation, the other node asks somebody else.
         let name = store.queues.find(&image.queue);
         let is_taken = takes_copies(store, &image, name) || is_requested(store, sender, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !store.has_file()) {
-            return;
+            return spare_producer(store, sender, &image);
         }
         if batch_parts::part_of(&image.extras).is_some() {
             self.take_part(store, sender, &image, confirm, out);
@@ -235,6 +235,18 @@ fn is_requested(store: &Store, sender: NodeIndex, image: &JobImage<'_>) -> bool 
         && !store.nodes.is_leaving()
         && !store.disk_fails
         && image.expires_at > store.rt.now
+}
+
+/// A node without room says that it lacks a new job, whose producer would otherwise wait for it.
+#[cold]
+fn spare_producer(store: &mut Store, sender: NodeIndex, image: &JobImage<'_>) {
+    if image.state == JobState::WaitReplication as u8
+        && !store.has_room_for_replicas()
+        && store.nodes.current().contains(sender)
+        && store.jobs.find(&image.id).is_none()
+    {
+        store.rt.outbox.lack(sender, image.id);
+    }
 }
 
 /// Whether copies of such jobs are kept here.

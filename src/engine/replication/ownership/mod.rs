@@ -318,6 +318,12 @@ impl Replicator {
             return;
         };
         let job = &store.jobs[index];
+        if job.phase == Phase::Replicating
+            && self.pending.is_waited_for(index)
+            && !job.replicas().confirmed().contains(sender)
+        {
+            return self.copy_refused(store, sender, index, out);
+        }
         let is_owner = job.owner() == Some(sender);
         if job.is_at_most_once() && is_owner {
             // It may have delivered the job.
