@@ -163,7 +163,7 @@ fn obstacle(node: &Node, jobs: u64) -> String {
             "It runs a REPLAY (see REPLAY queue STATE), or the others are too short of memory for its results"
                 .to_string()
         }
-        _ if node.number("jobs_queued") == 0 && (away.is_some() || node.number("jobs_active") > 0) => {
+        _ if node.number("jobs_active") > 0 || node.number("jobs_queued") == 0 && away.is_some() => {
             "It waits for its workers or an absent node, unless the others are short of memory (disque --cluster info)"
                 .to_string()
         }
