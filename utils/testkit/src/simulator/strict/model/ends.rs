@@ -660,6 +660,12 @@ impl<'a> Model<'a> {
                         call.sent <= at && call.sent <= source.gone() && self.settled(call) >= source.born();
                     names_key && is_in_time && self.family(source).option("DEDUP") == Some(call.word(3))
                 });
+            let is_moved = || {
+                let has_entered = |(call, queue): &(&Call, &str)| {
+                    self.has_entered(source, queue, (call.sent, source.gone()))
+                };
+                self.moves(source, source.gone()).iter().any(has_entered)
+            };
             match entry.origin {
                 Origin::StatusCheck => {
                     source.gone() <= self.timeline.settled(at.min(self.history.end))
@@ -673,8 +679,12 @@ impl<'a> Model<'a> {
                 {
                     true
                 }
-                // "With `dead-expired`, a holder that missed the acknowledgement can leave a needless one", or the fan-out.
-                Origin::DeadLetter if source.gone() >= source.expires && self.is_distributed(source) => true,
+                // "With `dead-expired`, a holder that missed the acknowledgement can leave a needless one", or the fan-out or move.
+                Origin::DeadLetter
+                    if source.gone() >= source.expires && (self.is_distributed(source) || is_moved()) =>
+                {
+                    true
+                }
                 // "`REPLACE` replaces a job that no worker has yet", also while its successor waits for replicas.
                 _ if !job.was_queued() && self.is_replaced(source, at.min(source.gone())) => true,
                 _ => is_finished || (at != u64::MAX && source.gone() > self.timeline.settled(at) + SECOND),
