@@ -104,7 +104,7 @@ impl Engine {
     /// Does what is due; bounded per call. If more is due, [`Engine::next_deadline`] says so.
     pub fn advance(&mut self, now: UnixMillis, out: &mut Effects) {
         self.begin_step(now);
-        let began = self.store.rt.effort;
+        let (began, earlier) = (self.store.rt.effort, out.iter().len());
         let timers = if self.features.joining.holds_jobs() { 0 } else { TIMERS_PER_ADVANCE };
         for _ in 0..timers {
             let Some(job) = self.store.wheel.pop_due(&mut self.store.jobs, self.store.rt.now) else { break };
@@ -120,6 +120,7 @@ impl Engine {
         // A queue that waits to be served must not be retired.
         self.settle(out);
         self.store.retire_idle_queues();
+        self.store.defer_second_save(&out.iter().as_slice()[earlier..]);
         self.end_step(out);
     }
 

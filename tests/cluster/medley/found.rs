@@ -36,3 +36,11 @@ fn a_joining_node_keeps_the_index_of_a_pattern_current() {
          2 GETJOB NOHANG COUNT 3 LEASE 50ms FROM PATTERN a*; 0 wait 3000",
     );
 }
+
+#[test]
+fn a_schedule_that_catches_up_stores_the_node_table_once_per_step() {
+    play(
+        "2 nodes; 1 wait 60; 0 forget 1; 0 CRON SET c EVERY 2s QUEUE a BODY tick GROUP g1; 1 clock 40000; 0 wait 3000; \
+         1 forget 0; 1 disk fails; 1 meet 0; 0 wait 20000; 1 wait 3000",
+    );
+}

@@ -288,6 +288,17 @@ impl Store {
         self.policy_by_name(name, &image.queue).has_purged(image.ctime, |filter| filter.admits(&image.extras))
     }
 
+    /// Background work has made these effects. If they store the map, what has changed since waits for the next millisecond.
+    #[inline]
+    pub(crate) fn defer_second_save(&mut self, effects: &[Effect]) {
+        if self.storing_policies.due.is_some_and(|due| due <= self.rt.now)
+            && effects.iter().any(|effect| matches!(effect, Effect::SaveNodes(_)))
+        {
+            let due = *self.storing_policies.due.insert(self.rt.now + Millis(1));
+            self.rt.work_by(due);
+        }
+    }
+
     /// Has the node table, with the policies of queues in it, stored if it changed since it was stored last.
     #[inline]
     pub(crate) fn save_changed_nodes(&mut self, out: &mut Effects) {
