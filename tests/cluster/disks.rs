@@ -263,3 +263,13 @@ fn a_producer_does_not_wait_for_a_node_that_has_no_room_for_replicas() {
         }
     }
 }
+
+#[test]
+fn a_node_that_is_short_of_memory_confirms_the_replicas_that_it_has_to_a_leaving_node() {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, "ADDJOB q x 5000");
+    net.set_short_of_memory(2, true);
+    net.say(0, "CLUSTER LEAVING yes");
+    assert!(net.run_until(Millis(5000), |net| net.nodes[0].engine.job_count() == 0).is_some());
+    assert_eq!(net.holders(&job), 2);
+}

@@ -30,7 +30,9 @@ impl Replicator {
         self.take_requested_body(store, &image);
         // Without a confirmation, the other node asks somebody else.
         let name = store.queues.find(&image.queue);
-        let is_taken = takes_copies(store, &image, name) || is_requested(store, sender, &image);
+        let is_taken = takes_copies(store, &image, name)
+            || is_requested(store, sender, &image)
+            || needs_no_room(store, &image);
         if !is_taken || (confirm == Confirm::OnDisk && !store.has_file()) {
             return spare_producer(store, sender, &image);
         }
@@ -235,6 +237,19 @@ fn is_requested(store: &Store, sender: NodeIndex, image: &JobImage<'_>) -> bool 
         && !store.nodes.is_leaving()
         && !store.disk_fails
         && image.expires_at > store.rt.now
+}
+
+/// Whether the replica is here already, and stays.
+#[cold]
+fn needs_no_room(store: &Store, image: &JobImage<'_>) -> bool {
+    !store.disk_fails
+        && !store.nodes.is_leaving()
+        && image.id.is_at_least_once()
+        && image.state != JobState::WaitReplication as u8
+        && store
+            .jobs
+            .find(&image.id)
+            .is_some_and(|index| matches!(store.jobs[index].phase, Phase::Standby | Phase::Queued))
 }
 
 /// A node without room says that it lacks a new job, whose producer would otherwise wait for it.
